@@ -3,7 +3,7 @@
 //! All shares are of the room that this server can have: what is free, and what its own files take. So a large disk
 //! that is mostly other programs' is not short, and a small one that is all ours is.
 
-use ringkeeper_wire::base::{Zxid, limits};
+use ringkeeper_wire::base::Zxid;
 
 /// A file system, as far as it concerns this server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -111,11 +111,12 @@ impl Room {
         })
     }
 
-    /// How many batches may wait for the journal. A snapshot frees nothing before all that it shows has found room
-    /// there.
-    pub fn batches_max(&self) -> usize {
-        let fit = self.volumes[JOURNAL].free / 2 / limits::BATCH_BYTES_MAX as u64;
-        fit.clamp(1, limits::JOURNAL_BATCHES_MAX as u64) as usize
+    /// How many bytes may wait for the journal. A snapshot frees nothing before all that it shows has found room there,
+    /// and large batches leave up to half of each segment empty. The lower bound is part of the reserve.
+    pub fn queue_bytes_max(&self, snapshot_bytes: u64) -> u64 {
+        let volume = &self.volumes[JOURNAL];
+        let left = volume.free.saturating_sub(if self.is_shared { 2 * snapshot_bytes } else { 0 });
+        (left / 4).max(volume.share() / 8)
     }
 
     /// Whether a snapshot is worth trying. Its size is only a guess.

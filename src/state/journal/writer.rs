@@ -309,6 +309,13 @@ impl Journal {
         self.queue.len()
     }
 
+    /// The length of the batches that wait for a write.
+    #[doc(hidden)]
+    #[inline]
+    pub fn queued_bytes(&self) -> u64 {
+        self.queue.iter().map(|batch| batch.disk_bytes() as u64).sum()
+    }
+
     /// Everything up to here is on disk.
     pub fn last_durable(&self) -> Zxid {
         self.history.last_durable

@@ -38,8 +38,8 @@ pub use past::{HistoryState, Unreadable};
 use reaper::Reaper;
 pub use restoring::Restore;
 use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
+use ringkeeper_state::mail::ToReplica;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Connect, Submit, ToReplica};
 use ringkeeper_state::session::{Ended, SessionIds, SessionTable};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::writers::Recorder;
@@ -163,11 +163,8 @@ impl Core {
         // apart.
         self.expiry_clock.advance(now.mono);
         match mail {
-            ToReplica::Submit(Submit { origin, .. }) | ToReplica::Connect(Connect { origin, .. })
-                if self.journal.queued_batches() > self.snapshots.space.batches_max =>
-            {
-                self.turn_away(origin, now, out);
-            }
+            ToReplica::Submit(it) if self.is_queue_full(it.body.len()) => self.turn_away(it.origin, now, out),
+            ToReplica::Connect(it) if self.is_queue_full(0) => self.turn_away(it.origin, now, out),
             ToReplica::Submit(submit) => self.on_submit(&submit, now),
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),

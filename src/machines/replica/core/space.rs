@@ -58,8 +58,8 @@ pub struct SpacePolicy {
 pub struct Space {
     /// `ringkeeper.purgeWhenFull=false`.
     pub keeps_files: bool,
-    /// Beyond so many batches that wait for the disk, a standalone server turns clients away.
-    pub batches_max: usize,
+    /// Beyond so many bytes that wait for the disk, a standalone server turns clients away.
+    queue_bytes_max: u64,
     /// The last measurement. `None` with a driver that measures nothing.
     room: Option<Room>,
     quotas: [Quota; 2],
@@ -114,7 +114,7 @@ impl Default for Space {
     fn default() -> Space {
         Space {
             keeps_files: false,
-            batches_max: limits::JOURNAL_BATCHES_MAX,
+            queue_bytes_max: u64::MAX,
             room: None,
             quotas: [Quota::default(); 2],
             order: None,
@@ -197,7 +197,6 @@ impl Space {
     fn on_measured(&mut self, room: Room, now: Instant) {
         (self.room, self.is_measuring, self.measured) = (Some(room), false, now);
         self.is_outdated &= self.order.is_some();
-        self.batches_max = room.batches_max();
         for (quota, volume) in self.quotas.iter_mut().zip(room.volumes) {
             let is_recent = |since| now.millis_since(since) < QUOTA_MS;
             quota.limit = quota.limit.filter(|(bytes, since)| volume.own <= *bytes && is_recent(*since));
@@ -229,6 +228,15 @@ impl Core {
         // Whether it may have the last of the room is decided at the first tick.
         let levels = room.levels(self.settings.segment_bytes, self.snapshot_bytes());
         self.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
+    }
+
+    /// Whether one more record of about this length would be too much for the memory, or for the room on the disk. A
+    /// record may always wait alone.
+    #[inline]
+    pub(super) fn is_queue_full(&self, bytes: usize) -> bool {
+        let batches = self.journal.queued_batches();
+        batches > limits::JOURNAL_BATCHES_MAX
+            || batches > 0 && self.journal.queued_bytes() + bytes as u64 > self.snapshots.space.queue_bytes_max
     }
 
     pub(super) fn note_new_segment(&mut self) {
@@ -312,6 +320,7 @@ impl Core {
         let space = &mut self.snapshots.space;
         let Some(measured) = space.room.filter(|_| !self.failed) else { return };
         let room = space.within_quotas(measured);
+        space.queue_bytes_max = measured.queue_bytes_max(snapshot_bytes);
         let history_bytes = space.lack.history.map_or(0, |(_, bytes)| bytes);
         let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
         self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
@@ -338,6 +347,7 @@ impl Core {
         let would_free =
             may_snapshot && self.journal.has_segment_between(self.snapshots.newest_good(), self.last_proposed);
         let (is_busy, is_complete) = (self.snapshots.is_busy(), self.snapshots.is_complete());
+        let lacks_records = is_complete && !self.snapshots.is_closing();
         let space = &mut self.snapshots.space;
         let fits = measured.may_take(snapshot_bytes);
         space.snapshot_goes_first &= would_free && fits && !is_complete;
@@ -358,7 +368,8 @@ impl Core {
             HistoryState::Reading | HistoryState::Apart | HistoryState::Writing(_) => !self.journal.supply.is_awaited,
             HistoryState::Named(_) => false,
         };
-        space.reserves = is_needed && !is_complete && !is_in_vain && is_down_to_reserve;
+        // The reserve is spent on the records that a snapshot needs for its name, and on no later ones.
+        space.reserves = is_needed && !lacks_records && !is_in_vain && is_down_to_reserve;
         let supply = &mut self.journal.supply;
         supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves || space.snapshot_goes_first;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);

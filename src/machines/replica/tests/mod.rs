@@ -13,6 +13,7 @@ mod observing;
 mod order;
 mod read_only;
 mod session_ids;
+mod small_disk;
 
 use bytes::Bytes;
 use ringkeeper_state::journal::{BatchId, DiskEffect};

@@ -1,0 +1,140 @@
+//! Bursts of large writes on a small disk whose work comes in any order: a standalone server always finds room again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringkeeper_state::journal::{DiskNews, SegmentId};
+use ringkeeper_wire::base::SplitMix64;
+
+use super::*;
+use crate::replica::room::Volume;
+
+/// What the driver does in order, each on a thread of its own: batches; segments and measurements; snapshots.
+const LANES: usize = 3;
+
+enum Work {
+    Effect(DiskEffect),
+    Measure,
+}
+
+/// Knows only the lengths of its files.
+#[derive(Default)]
+struct SmallDisk {
+    size: u64,
+    segments: BTreeMap<SegmentId, u64>,
+    snapshots: BTreeMap<Zxid, u64>,
+    draft: (Zxid, u64),
+    lanes: [VecDeque<Work>; LANES],
+}
+
+impl SmallDisk {
+    fn room(&self) -> Room {
+        let own = self.segments.values().chain(self.snapshots.values()).sum::<u64>() + self.draft.1;
+        let volume = Volume { free: self.size - own, free_files: 1_000, own, has_set_aside: false };
+        Room { volumes: [volume; 2], is_shared: true }
+    }
+
+    fn lacks(&self, bytes: u64) -> bool {
+        self.room().volumes[0].free < bytes
+    }
+
+    fn take_work(&mut self, replica: &mut Replica, out: &mut Effects) {
+        for effect in out.disk.drain(..) {
+            let lane = match effect {
+                DiskEffect::WriteBatch(_) => 0,
+                DiskEffect::PrepareSegment { .. } | DiskEffect::DeleteSegment(_) | DiskEffect::DeleteSnapshot(_) => 1,
+                _ => 2,
+            };
+            self.lanes[lane].push_back(Work::Effect(effect));
+        }
+        self.lanes[1].extend(replica.take_room_order().map(|_| Work::Measure));
+    }
+
+    fn carry_out(&mut self, work: Work) -> Result<Option<DiskNews>, RoomNews> {
+        let Work::Effect(effect) = work else { return Err(RoomNews::Measured(self.room())) };
+        match &effect {
+            DiskEffect::PrepareSegment { segment, bytes, recycle } => {
+                self.segments.retain(|id, _| id != segment && Some(*id) != *recycle);
+                if self.lacks(*bytes) {
+                    return Err(RoomNews::NoneForSegment);
+                }
+                self.segments.insert(*segment, *bytes);
+            }
+            DiskEffect::SnapshotOpen { zxid } | DiskEffect::SnapshotAbort { zxid } => self.draft = (*zxid, 0),
+            DiskEffect::SnapshotChunk { bytes } if self.lacks(bytes.len() as u64) => {
+                return Err(RoomNews::NoneForSnapshot(std::mem::take(&mut self.draft).0));
+            }
+            DiskEffect::SnapshotChunk { bytes } => self.draft.1 += bytes.len() as u64,
+            DiskEffect::SnapshotClose { zxid } => _ = self.snapshots.insert(*zxid, std::mem::take(&mut self.draft).1),
+            DiskEffect::DeleteSegment(segment) => _ = self.segments.remove(segment),
+            DiskEffect::DeleteSnapshot(zxid) => _ = self.snapshots.remove(zxid),
+            _ => {}
+        }
+        Ok(effect.done())
+    }
+}
+
+struct Run {
+    replica: Replica,
+    out: Effects,
+    disk: SmallDisk,
+    rng: SplitMix64,
+    ms: u64,
+}
+
+impl Run {
+    fn on(size: u64, seed: u64) -> Run {
+        let settings = Settings { segment_bytes: limits::SEGMENT_BYTES, ..settings_of(None) };
+        let Booted { mut replica, effects: mut out, .. } = boot(&NoMedia, settings, seed, at(0)).unwrap();
+        let disk = SmallDisk { size, ..SmallDisk::default() };
+        replica.begin_with_room(disk.room(), at(0), &mut out);
+        Run { replica, out, disk, rng: SplitMix64(seed), ms: 0 }
+    }
+
+    /// Ten milliseconds, in which each lane gets on with a chance of one in its `slowness`.
+    fn step(&mut self, slowness: [u64; LANES]) {
+        self.ms += 10;
+        let (replica, out, now) = (&mut self.replica, &mut self.out, at(self.ms));
+        for (lane, slowness) in slowness.into_iter().enumerate() {
+            let work = self.disk.lanes[lane].pop_front_if(|_| self.rng.below(slowness) == 0);
+            match work.map_or(Ok(None), |work| self.disk.carry_out(work)) {
+                Ok(news) => news.into_iter().for_each(|news| replica.on_disk(news, now, out)),
+                Err(news) => replica.on_room(news, now, out),
+            }
+        }
+        replica.on_tick(now, out);
+        replica.on_turn_end(now, out);
+        self.disk.take_work(replica, out);
+        out.mail.clear();
+    }
+
+    fn write(&mut self, origin: Origin, body: &Bytes) {
+        let (session, ids) = (only_session(&self.replica), Vec::new().into());
+        let submit = Submit { origin, session, xid: Xid(1), op: OpCode::SetData, body: body.clone(), ids };
+        self.replica.on_mail(ToReplica::Submit(submit), at(self.ms), &mut self.out);
+    }
+}
+
+#[test]
+fn a_standalone_server_takes_no_more_writes_than_it_has_room_for() {
+    // 38 spends the reserve while a snapshot gets its name; in 294 the last record taken is one too many.
+    for seed in (0..40).chain([294]) {
+        let mut run = Run::on([16, 24, 60][seed as usize % 3] << 20, seed);
+        let slowness = [(); LANES].map(|()| 1 + run.rng.below(6));
+        let mut body = Vec::new();
+        let w = &mut Writer(&mut body);
+        w.string("/");
+        w.buffer(Some(&vec![0; 100_000 + run.rng.below(900_000) as usize]));
+        w.i32(-1);
+        let (body, origin) = (Bytes::from(body), connect(&mut run.replica, 0, SessionId::NONE, 40_000, at(0)));
+        for _ in 0..300 {
+            (0..run.rng.below(8)).for_each(|_| run.write(origin, &body));
+            run.step(slowness);
+        }
+        (0..1_000).for_each(|_| run.step(slowness));
+        let before = run.replica.last_durable();
+        run.write(origin, &body);
+        (0..1_000).for_each(|_| run.step(slowness));
+        let room = run.disk.room().volumes[0];
+        assert!(run.replica.is_drained() && run.replica.last_durable() > before, "seed {seed} is stuck: {room:?}");
+    }
+}
