@@ -48,7 +48,7 @@ part() {
         passed=$((passed + 1))
     elif [ "$code" -ne 0 ] || [ "$skips" -eq 0 ]; then
         failed=$((failed + 1))
-        failures+=("python3 tests/ensemble/$program.py $*")
+        failures+=("python3 tests/ensemble/$program.py $*"$'\n'"$(tail -n 16 "$log" | cut -c -400 | sed 's/^/    /')")
     fi
 }
 
