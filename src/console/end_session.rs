@@ -10,6 +10,7 @@ use axum::http::request::Parts;
 use axum::routing::post;
 use axum::{Json, Router};
 use ringkeeper_config::ConsoleMode;
+use ringkeeper_history::json::parse_hex;
 use ringkeeper_machines::replica::Ending;
 use ringkeeper_state::mail::{Audited, AuditedWrite, Body};
 use ringkeeper_state::tree::acl::SUPER;
@@ -53,9 +54,9 @@ pub(crate) async fn by_command(State(control): State<Control>, Query(target): Qu
 }
 
 async fn end(control: Control, session: &str, ids: Vec<Id>) -> Answer {
-    let session = session.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
+    let session = parse_hex(session);
     let session = session.ok_or_else(|| bad_request("a session is written as 0x and hexadecimal digits"))?;
-    let (session, ids) = (SessionId(session as i64), AuthIds::from(ids));
+    let (session, ids) = (SessionId(session), AuthIds::from(ids));
     // A task of its own, so that the audit log gets its line even if the caller hangs up.
     let task = tokio::spawn(async move {
         let answer = carry_out(&control, session, &ids).await;

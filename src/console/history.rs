@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
@@ -223,7 +223,7 @@ pub(super) struct Pulse {
 }
 
 pub(super) fn clock() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as i64
+    ringkeeper_sys::clock::now().wall.0
 }
 
 impl Pulse {

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_history::json::parse_hex;
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_wire::base::{SessionId, limits};
 use serde::{Deserialize, Serialize};
@@ -21,8 +22,9 @@ pub(super) struct SessionQuery {
 
 impl SessionQuery {
     fn id(&self) -> Result<SessionId, Failure> {
-        let id = self.session.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        id.map(|id| SessionId(id as i64)).ok_or_else(|| bad_request("a session's id is 0x and hexadecimal digits"))
+        parse_hex(&self.session)
+            .map(SessionId)
+            .ok_or_else(|| bad_request("a session's id is 0x and hexadecimal digits"))
     }
 }
 

@@ -8,7 +8,8 @@ use axum::Json;
 use ringkeeper_auth::tls;
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{Options, http};
-use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_config::Config;
+use ringkeeper_state::mail::{ReplicaReport, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::View;
 use serde::Serialize;
@@ -45,6 +46,17 @@ pub(super) struct Missing {
     why: String,
 }
 
+/// A member's admin port is on its host and has this server's number, unless `ringkeeper.consoleMembers` names another.
+pub(super) fn admin_ports(config: &Config, replica: &ReplicaReport) -> Vec<(ServerId, PeerAddress)> {
+    let view = replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
+    let port = config.http.admin.as_ref().map_or(http::ADMIN_PORT, |admin| admin.address.port());
+    let ports = view.members.into_values().map(|member| {
+        let alike = PeerAddress { host: member.addresses[0].host.clone(), port };
+        (member.id, config.console.members.get(&member.id).cloned().unwrap_or(alike))
+    });
+    ports.collect()
+}
+
 impl Console {
     /// This server's id; `None` if it is standalone.
     pub(super) fn member(&self) -> Option<String> {
@@ -55,13 +67,7 @@ impl Console {
     /// The admin ports of all current members, including this one.
     pub(super) async fn admin_ports(&self) -> Result<Vec<(ServerId, PeerAddress)>, Failure> {
         let (config, report) = (&self.control.config, self.control.machines.survey(SurveyKind::Host).await?);
-        let view = report.replica.member.as_ref().and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
-        let port = config.http.admin.as_ref().map_or(http::ADMIN_PORT, |admin| admin.address.port());
-        let ports = view.members.into_values().map(|member| {
-            let alike = PeerAddress { host: member.addresses[0].host.clone(), port };
-            (member.id, config.console.members.get(&member.id).cloned().unwrap_or(alike))
-        });
-        Ok(ports.collect())
+        Ok(admin_ports(config, &report.replica))
     }
 
     pub(super) async fn dial_options(&self) -> Result<Arc<DialOptions>, Failure> {

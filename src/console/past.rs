@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::Query;
@@ -16,7 +16,8 @@ use ringkeeper_history::moment::Moment;
 use ringkeeper_history::{self as history, Asker, Error, Present, Source, committed};
 use ringkeeper_state::journal::Standing;
 use ringkeeper_state::tree::acl::SUPER;
-use ringkeeper_wire::base::{Acl, SessionId, WallMs, Zxid, limits};
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{Acl, SessionId, Zxid, limits};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -69,12 +70,9 @@ fn parsed<T>(
 }
 
 fn moment(name: &str, text: &Option<String>) -> Result<Option<Moment>, Failure> {
-    let parse = |text: &str| Moment::parse(text, now()).map_err(|why| bad_request(format!("{name}: {why}")));
+    let parse =
+        |text: &str| Moment::parse(text, clock::now().wall).map_err(|why| bad_request(format!("{name}: {why}")));
     text.as_deref().map(parse).transpose()
-}
-
-fn now() -> WallMs {
-    WallMs(SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64))
 }
 
 async fn show_changes(user: User, Query(asked): Query<Asked>) -> Result<Response, Failure> {
@@ -99,7 +97,7 @@ fn list(source: &Source<'_>, query: &history::Query, asker: Option<&dyn Asker>) 
     let mut list = source.changes(query, asker)?;
     // Who made the last changes may not be on the disk yet.
     for _ in 0..WRITER_TRIES {
-        let is_fresh = |change: &Change| change.time.0.abs_diff(now().0) < WRITER_MS;
+        let is_fresh = |change: &Change| change.time.0.abs_diff(clock::now().wall.0) < WRITER_MS;
         if !list.changes.iter().any(|change| change.writer.is_none() && change.session.0 != 0 && is_fresh(change)) {
             break;
         }
@@ -165,7 +163,7 @@ async fn ask<T: Send + 'static>(
         let is_over = || is_gone.load(Ordering::Relaxed) || Instant::now() > deadline;
         let found =
             committed::part_of(&files, standing.durable, standing.committed).ok_or(Error::Empty).and_then(|reach| {
-                let mut source = Source::new(&files, reach, &bounds, now());
+                let mut source = Source::new(&files, reach, &bounds, clock::now().wall);
                 (source.is_over, source.answer_bytes_max) = (&is_over, ANSWER_BYTES_MAX);
                 source.newest_writers = &newest_writers;
                 Ok((query(&source, visitor.as_ref().map(|it| it as _))?, doubt(standing, reach.through)))

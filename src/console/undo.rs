@@ -27,7 +27,8 @@ use ringkeeper_history::answers::{Past, Znode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::{self, Difference, Plan, Rights, Step, Subtree, progress, upwards};
 use ringkeeper_state::tree::{ZnodeInfo, ZnodeKind, acl};
-use ringkeeper_wire::base::{Acl, Perms, WallMs, limits};
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{Acl, Perms, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Writer, reply};
 use serde::Deserialize;
@@ -121,8 +122,7 @@ async fn prepare(user: &User, Wish { path, to }: &Wish) -> Result<(Past, Plan, V
     if undo::is_system(path) {
         return Err(bad_request(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")));
     }
-    let clock = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
-    let to = Moment::parse(to, WallMs(clock.as_millis() as i64)).map_err(bad_request)?;
+    let to = Moment::parse(to, clock::now().wall).map_err(bad_request)?;
     let mut then = past::read(user, path, to, None).await?;
     if then.znodes.len() > ZNODES_MAX
         || then.znodes.iter().map(|it| it.stat.data_length as u64).sum::<u64>() > VALUE_BYTES_MAX

@@ -7,10 +7,10 @@ use ringkeeper_wire::codec::txn::Entry;
 use crate::Source;
 use crate::answers::{Change, Changes, Known, User, Writer};
 use crate::bounds::is_within;
-use crate::error::{Error, Gap, Start, Utc};
+use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
 use crate::index::Key;
-use crate::moment::Moment;
+use crate::moment::{Moment, utc};
 use crate::sight::{Asker, Sight};
 use crate::timeline::{JUMP_MS, Piece, Timeline};
 use crate::writes::each_write;
@@ -176,7 +176,7 @@ impl Source<'_> {
         caveats.extend(listing.gaps.iter().map(|gap| format!("The {gap}.")));
         caveats.append(&mut listing.caveats);
         if !has_more && since.is_none() && (why != Start::Created || query.since.is_some()) {
-            caveats.push(format!("Nothing is known before {} (zxid {}): {why}.", Utc(from.1), from.0));
+            caveats.push(format!("Nothing is known before {} (zxid {}): {why}.", utc(from.1), from.0));
         }
         if let Some(pair) = changes.windows(2).find(|pair| pair[1].time.0.saturating_sub(pair[0].time.0) > JUMP_MS) {
             let (later, earlier) = (pair[0].zxid, pair[1].zxid);

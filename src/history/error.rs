@@ -4,6 +4,8 @@ use std::{fmt, io};
 
 use ringkeeper_wire::base::{WallMs, Zxid};
 
+use crate::moment::utc;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
     Off,
@@ -67,19 +69,6 @@ impl From<io::Error> for Error {
     }
 }
 
-/// Shows a time as RFC 3339.
-pub(crate) struct Utc(pub WallMs);
-
-impl fmt::Display for Utc {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ok(at) = time::UtcDateTime::from_unix_timestamp_nanos(i128::from(self.0.0) * 1_000_000) else {
-            return self.0.0.fmt(f);
-        };
-        let ((year, month, day), (hour, minute, second, ms)) = (at.to_calendar_date(), at.as_hms_milli());
-        write!(f, "{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z", u8::from(month))
-    }
-}
-
 impl fmt::Display for Start {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -115,7 +104,7 @@ impl fmt::Display for Error {
                 f.write_str("this server has no state on its disk that it knows to be committed. Ask another member")
             }
             Error::TooOld { from: (zxid, time), why } => {
-                write!(f, "the oldest state that is known is that of {} (zxid {zxid}): {why}", Utc(*time))
+                write!(f, "the oldest state that is known is that of {} (zxid {zxid}): {why}", utc(*time))
             }
             Error::TooNew { newest } => write!(f, "the newest zxid that this server knows to be committed is {newest}"),
             Error::Damaged(gap) => {

@@ -98,6 +98,14 @@ fn date(lower: &str) -> Option<WallMs> {
     Some(WallMs((time.unix_timestamp() * 1000 + i64::from(time.millisecond())).max(0)))
 }
 
+/// `2026-12-25T03:47:58.123Z`. A time outside the calendar stays a number.
+pub fn utc(time: WallMs) -> String {
+    let format =
+        time::macros::format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
+    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
+    at.ok().and_then(|at| at.format(format).ok()).unwrap_or_else(|| time.0.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use ringkeeper_wire::base::SplitMix64;
@@ -173,6 +181,19 @@ mod tests {
             if let Ok(moment) = parse(&text) {
                 assert_eq!(parse(&moment.to_string()), Ok(moment), "{text}");
             }
+        }
+    }
+
+    #[test]
+    fn a_time_is_printed_in_utc_with_milliseconds() {
+        for (ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (951_782_400_007, "2000-02-29T00:00:00.007Z"),
+            (-62_167_219_200_001, "-0001-12-31T23:59:59.999Z"),
+            (i64::MAX, "9223372036854775807"),
+        ] {
+            assert_eq!(utc(WallMs(ms)), text);
         }
     }
 }

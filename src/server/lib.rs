@@ -45,7 +45,6 @@ pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError};
 pub use disk::identity::{IdentityError, Label};
 pub use disk::journal_thread::ask_for_short_slices;
-pub use disk::segment_file::CachedFile;
 pub use disk::set_aside::{REPLACED_KEPT, SetAside};
 pub use executor::backend::IoBackend;
 pub use executor::engine::Buffers;

@@ -1,12 +1,13 @@
 //! The files that the history is read from, on a real disk. Every call blocks.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use ringkeeper_history::{Files, Folder, Stored};
 
+use crate::cached_file::CachedFile;
 use crate::durable::private;
 use crate::layout::OURS;
 
@@ -51,8 +52,7 @@ impl Files for HistoryFiles {
     }
 
     fn open(&self, folder: Folder, name: &str) -> io::Result<Box<dyn Stored + '_>> {
-        let file = File::open(self.folder(folder).join(name))?;
-        Ok(Box::new(Opened { length: file.metadata()?.len(), file }))
+        Ok(Box::new(CachedFile(File::open(self.folder(folder).join(name))?)))
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> bool {
@@ -65,24 +65,5 @@ impl Files for HistoryFiles {
             // What stays does no harm.
             let _ = fs::remove_file(self.history.join(name));
         }
-    }
-}
-
-struct Opened {
-    file: File,
-    length: u64,
-}
-
-impl Stored for Opened {
-    fn length(&self) -> io::Result<u64> {
-        Ok(self.length)
-    }
-
-    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-        let length = self.length.saturating_sub(offset).min(length as u64);
-        into.clear();
-        into.try_reserve_exact(length as usize)?;
-        (&self.file).seek(io::SeekFrom::Start(offset))?;
-        (&self.file).take(length).read_to_end(into).map(drop)
     }
 }

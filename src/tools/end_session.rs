@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use ringkeeper_history::json::parse_hex;
 use ringkeeper_wire::base::SessionId;
 
 use crate::operate::admin_port::AdminPort;
@@ -21,8 +22,7 @@ pub struct EndSessionArgs {
 }
 
 fn parse_session(text: &str) -> Result<SessionId, &'static str> {
-    let id = text.strip_prefix("0x").and_then(|digits| u64::from_str_radix(digits, 16).ok());
-    id.map(|id| SessionId(id as i64)).ok_or("a session is written as 0x and at most 16 hexadecimal digits")
+    parse_hex(text).map(SessionId).ok_or("a session is written as 0x and at most 16 hexadecimal digits")
 }
 
 pub fn run(args: &EndSessionArgs) -> ExitCode {

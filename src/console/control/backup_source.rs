@@ -3,13 +3,11 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
-use ringkeeper_client::http::ADMIN_PORT;
 use ringkeeper_state::mail::SurveyKind;
-use ringkeeper_wire::base::PeerAddress;
-use ringkeeper_zab::View;
 use serde_json::{Value, json};
 
 use super::{Authorised, Control, Failure};
+use crate::members::admin_ports;
 
 pub(super) async fn show(
     State(control): State<Control>,
@@ -25,13 +23,8 @@ pub(super) async fn show(
     });
     let (is_serving, zxid, znodes, identity, time) = facts.await?;
     let member = report.replica.member.as_ref();
-    let view = member.and_then(|it| View::parse(&it.view).ok()).unwrap_or_default();
-    let port = config.http.admin.as_ref().map_or(ADMIN_PORT, |admin| admin.address.port());
-    let members = view.members.values().map(|member| {
-        let alike = || PeerAddress { host: member.addresses[0].host.clone(), port };
-        let admin = config.console.members.get(&member.id).cloned().unwrap_or_else(alike);
-        json!({ "id": member.id.0, "admin": admin.to_string() })
-    });
+    let ports = admin_ports(config, &report.replica).into_iter();
+    let members = ports.map(|(id, admin)| json!({ "id": id.0, "admin": admin.to_string() }));
     let client_ports = config.client.client_addr.iter().chain(&config.client.secure.addr).map(|at| at.port());
     Ok(Json(json!({
         "id": member.map(|it| it.me.0),

@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -20,9 +20,10 @@ use axum::http::request::Parts;
 use axum::response::{AppendHeaders, IntoResponse, Response};
 use bytes::Bytes;
 use ringkeeper_machines::replica::Replica;
-use ringkeeper_state::journal::packed::{self, Stored};
+use ringkeeper_state::journal::packed;
 use ringkeeper_state::journal::{ReadSegment, SegmentId, Walk};
 use ringkeeper_state::mail::Outcome;
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_wire::base::{Id, WallMs, Zxid, limits};
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::Semaphore;
@@ -230,30 +231,16 @@ fn collect(
 
 /// Leaves nothing in the page cache: the journal's direct writes would have to throw it out again.
 fn read_segment(folder: &Path, segment: SegmentId, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-    let file = SegmentFile(File::open(folder.join(segment.file_name()))?);
+    let file = CachedFile(File::open(folder.join(segment.file_name()))?);
     let _ = fadvise(&file.0, 0, None, Advice::Random);
     let read = packed::read(segment, &file, offset, length, into);
     let _ = fadvise(&file.0, offset, None, Advice::DontNeed);
     read
 }
 
-struct SegmentFile(File);
-
-impl Stored for SegmentFile {
-    fn length(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
-    }
-
-    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-        into.clear();
-        into.try_reserve_exact(self.length()?.saturating_sub(offset).min(length as u64) as usize)?;
-        (&self.0).seek(SeekFrom::Start(offset))?;
-        (&self.0).take(length as u64).read_to_end(into).map(drop)
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use ringkeeper_state::journal::packed::Stored;
     use ringkeeper_state::journal::written::Written;
 
     use super::*;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile};
 use ringkeeper_state::journal::packed::Stored;
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use rustix::fs::FallocateFlags;
@@ -26,7 +27,6 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::bulk::Lane;
 use super::journal_file::{Block, refuses_direct_io};
-use super::segment_file::CachedFile;
 
 /// A stream is written when it has so many bytes. A write of the journal may have to wait for them.
 const WRITE_BYTES: usize = 1 << 20;

@@ -10,13 +10,13 @@ use std::thread::{self, JoinHandle};
 
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{self, Stored};
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::BLOCK_BYTES;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::files::DataDirs;
 use super::journal_file::Block;
-use super::segment_file::CachedFile;
 
 /// A shorter snapshot is read through the cache, and so is its journal.
 const LARGE_BYTES: u64 = 32 << 20;

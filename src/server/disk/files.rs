@@ -21,13 +21,13 @@ use ringkeeper_machines::replica::{BootMedia, Epochs, ProgressNote};
 use ringkeeper_state::journal::{SegmentId, packed};
 use ringkeeper_state::snapshot::{Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::{self, TEMPORARY_PREFIX, create_durably, private, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
 use ringkeeper_wire::base::Zxid;
 use rustix::fs::{FlockOperation, flock};
 
 use super::epochs;
-use super::segment_file::CachedFile;
 
 /// The two directories of a server.
 #[derive(Clone, Debug)]

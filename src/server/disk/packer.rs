@@ -15,6 +15,7 @@ use futures_lite::FutureExt;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::journal::packed::{FRONT_BYTES, Packed, Stored};
 use ringkeeper_state::journal::packing::Packing;
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::{Draft, sync_directory};
 use ringkeeper_wire::base::limits;
 use tokio::sync::mpsc::error::TryRecvError;
@@ -23,7 +24,6 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender,
 use super::bulk::{Bulk, Job, Lane};
 use super::bulk_file::{NewFile, ReadAhead};
 use super::files::DataDirs;
-use super::segment_file::CachedFile;
 use super::spare::Spare;
 use super::write_throttle::{JournalActivity, WriteThrottle};
 

@@ -1,11 +1,11 @@
 //! Reading a segment's file, which may be packed (`journal/packed.rs`), and unpacking it on the disk.
 
-use std::borrow::Borrow;
 use std::fs::{self, File};
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Write};
 
 use ringkeeper_state::journal::SegmentId;
-use ringkeeper_state::journal::packed::{Packed, Stored};
+use ringkeeper_state::journal::packed::Packed;
+use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::{Zxid, limits};
 
@@ -16,23 +16,6 @@ const SNAPSHOTS_UNPACKED: usize = 2;
 
 /// A downgrade leaves room for this many segments, so that the server can still work.
 const SEGMENTS_OF_ROOM: u64 = 2;
-
-/// A file that is read through the page cache.
-pub struct CachedFile<F = File>(pub F);
-
-impl<F: Borrow<File>> Stored for CachedFile<F> {
-    fn length(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().metadata()?.len())
-    }
-
-    fn read_at(&self, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-        into.clear();
-        into.try_reserve_exact(self.length()?.saturating_sub(offset).min(length as u64) as usize)?;
-        let mut file: &File = self.0.borrow();
-        file.seek(io::SeekFrom::Start(offset))?;
-        file.take(length as u64).read_to_end(into).map(drop)
-    }
-}
 
 impl DataDirs {
     /// Adds to a list of segments those that it lacks. Some file systems leave a name out of a listing when a file is

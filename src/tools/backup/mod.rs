@@ -18,11 +18,11 @@ mod restore;
 mod save;
 mod verify;
 
-use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use crate::operate::at;
 use crate::shell::text::sanitize;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -60,11 +60,6 @@ fn code(code: &'static str) -> impl Fn(String) -> String {
 /// Whether `path` stands for standard input or output.
 fn is_standard(path: &Path) -> bool {
     path.as_os_str() == "-"
-}
-
-/// Puts the name of a file in front of its error.
-fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
-    move |error| format!("{}: {error}", path.display())
 }
 
 /// A line on standard error, which may be on the disk that has just become full.

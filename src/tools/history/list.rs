@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Change, User};
+use ringkeeper_history::json::parse_hex;
 use ringkeeper_wire::base::{SessionId, Zxid};
 
 use super::source::{Place, Source, moment, note_caveats};
@@ -48,8 +49,7 @@ pub struct HistoryArgs {
 }
 
 fn session(text: &str) -> Result<SessionId, &'static str> {
-    let id = u64::from_str_radix(text.strip_prefix("0x").unwrap_or_default(), 16);
-    id.map(|id| SessionId(id as i64)).map_err(|_| "write a session like 0x100000a2b3c0001")
+    parse_hex(text).map(SessionId).ok_or("write a session like 0x100000a2b3c0001")
 }
 
 /// Prints the newest last. Ends with 1 if there is no change.

@@ -18,29 +18,22 @@ use ringkeeper_wire::base::path;
 /// How long a running member is given to note that its last transactions are committed.
 const NOTE_WAIT: Duration = Duration::from_secs(2);
 
-/// `data`: a zoo.cfg or a data directory. `log_dir`: where the journal is, if elsewhere.
-pub(crate) fn changes(data: &Path, log_dir: Option<&Path>, query: &Query) -> Result<Changes, String> {
-    let (mut changes, doubt) = ask(data, log_dir, &query.path, |source| source.changes(query, None))?;
+/// `data`: a zoo.cfg or a data directory.
+pub(crate) fn changes(data: &Path, query: &Query) -> Result<Changes, String> {
+    let (mut changes, doubt) = ask(data, &query.path, |source| source.changes(query, None))?;
     changes.known.caveats.extend(doubt);
     Ok(changes)
 }
 
 /// As [`changes`]. `depth`: 0 is the znode alone, `None` its whole subtree.
-pub(crate) fn past(
-    data: &Path,
-    log_dir: Option<&Path>,
-    top: &str,
-    at: Moment,
-    depth: Option<u32>,
-) -> Result<Past, String> {
-    let (mut past, doubt) = ask(data, log_dir, top, |source| source.past(top, at, depth, None))?;
+pub(crate) fn past(data: &Path, top: &str, at: Moment, depth: Option<u32>) -> Result<Past, String> {
+    let (mut past, doubt) = ask(data, top, |source| source.past(top, at, depth, None))?;
     past.known.caveats.extend(doubt);
     Ok(past)
 }
 
 fn ask<T>(
     data: &Path,
-    log_dir: Option<&Path>,
     top: &str,
     query: impl FnOnce(&Source<'_>) -> Result<T, Error>,
 ) -> Result<(T, Option<String>), String> {
@@ -49,7 +42,7 @@ fn ask<T>(
     if !path::is_valid(top) {
         return Err(crate::with_code(format!("{top:?} is not a valid path"), "RK2131"));
     }
-    let (data_dir, own_log_dir, bounds) = match data.metadata().map_err(|error| unreadable(&error))?.is_dir() {
+    let (data_dir, log_dir, bounds) = match data.metadata().map_err(|error| unreadable(&error))?.is_dir() {
         true => (data.to_owned(), data.to_owned(), Bounds::NONE),
         false => {
             let config = Config::inspect(&Request::file(data)).map_err(|error| error.to_string())?;
@@ -57,10 +50,9 @@ fn ask<T>(
             (config.journal.data_dir, config.journal.data_log_dir, bounds)
         }
     };
-    let log_dir = log_dir.unwrap_or(&own_log_dir);
-    layout::check_roles(&data_dir, log_dir)?;
+    layout::check_roles(&data_dir, &log_dir)?;
     layout::refuse_inner_folder(&data_dir, "dataDir")?;
-    let (dirs, files) = (DataDirs::new(&data_dir, log_dir), HistoryFiles::new(&data_dir, log_dir));
+    let (dirs, files) = (DataDirs::new(&data_dir, &log_dir), HistoryFiles::new(&data_dir, &log_dir));
     let found = (&files as &dyn Files).reach().map_err(|error| error.to_string())?;
     let Some(mut reach) = found.filter(|_| layout::Contents::of(dirs.journal_folder()).journal) else {
         return Err(unreadable(&lack(&data_dir)));

@@ -85,7 +85,7 @@ impl Source {
         let at = at.unwrap_or(Moment::Time(WallMs(i64::MAX)));
         let depth = depth.map(|depth| u32::try_from(depth).unwrap_or(u32::MAX));
         with_progress("reading the history", || match self {
-            Source::Directory(directory) => offline::past(directory, None, path, at, depth).map_err(unreadable),
+            Source::Directory(directory) => offline::past(directory, path, at, depth).map_err(unreadable),
             Source::Server(options, admin) => {
                 let query = [("path", Some(path.to_owned())), ("at", Some(at.to_string())), ("depth", text(depth))];
                 get(options, admin, "/api/past", &query)
@@ -95,7 +95,7 @@ impl Source {
 
     pub(super) fn changes(&self, filter: &Query) -> Outcome<Changes> {
         with_progress("reading the history", || match self {
-            Source::Directory(directory) => offline::changes(directory, None, filter).map_err(unreadable),
+            Source::Directory(directory) => offline::changes(directory, filter).map_err(unreadable),
             Source::Server(options, admin) => {
                 let query = [
                     ("path", Some(filter.path.clone())),

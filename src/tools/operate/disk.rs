@@ -216,7 +216,7 @@ pub fn each_transaction(log: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result
     let mut bytes = Vec::new();
     let unpacked = packed::read(
         segment,
-        &ringkeeper_server::CachedFile(File::open(log).map_err(at(log))?),
+        &ringkeeper_sys::cached_file::CachedFile(File::open(log).map_err(at(log))?),
         0,
         usize::MAX,
         &mut bytes,

@@ -64,7 +64,7 @@ pub(crate) fn with_progress<T>(doing: &str, work: impl FnOnce() -> T) -> T {
 }
 
 /// Puts the name of a file in front of its error.
-fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
+pub(crate) fn at<E: Display>(path: &Path) -> impl Fn(E) -> String + '_ {
     move |error| format!("{}: {error}", path.display())
 }
 

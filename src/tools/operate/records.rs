@@ -3,8 +3,9 @@
 use std::fmt;
 
 use base64::Engine;
+pub use ringkeeper_history::moment::utc;
 use ringkeeper_state::tree::Node;
-use ringkeeper_wire::base::{Acl, ErrorCode, WallMs};
+use ringkeeper_wire::base::{Acl, ErrorCode};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::txn::{CreateKind, DIGEST_VERSION, Entry, Txn};
 use serde::{Deserialize, Serialize};
@@ -32,14 +33,6 @@ impl TryFrom<String> for Hex {
     fn try_from(text: String) -> Result<Hex, Self::Error> {
         u64::from_str_radix(text.trim_start_matches("0x"), 16).map(|number| Hex(number as i64))
     }
-}
-
-/// `2026-12-25T03:47:58.123Z`. A time outside the calendar stays a number.
-pub fn utc(time: WallMs) -> String {
-    let format =
-        time::macros::format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
-    let at = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(time.0) * 1_000_000);
-    at.ok().and_then(|at| at.format(format).ok()).unwrap_or_else(|| time.0.to_string())
 }
 
 /// The data and the ACL of a znode. They may hold secrets, so they are shown only on request.
@@ -211,23 +204,5 @@ impl fmt::Display for Znode<'_> {
             write!(f, ", ephemeral of {}", self.ephemeral_owner)?;
         }
         self.values.fmt(f)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_printed_in_utc_with_milliseconds() {
-        for (ms, text) in [
-            (0, "1970-01-01T00:00:00.000Z"),
-            (-1, "1969-12-31T23:59:59.999Z"),
-            (951_782_400_007, "2000-02-29T00:00:00.007Z"),
-            (-62_167_219_200_001, "-0001-12-31T23:59:59.999Z"),
-            (i64::MAX, "9223372036854775807"),
-        ] {
-            assert_eq!(utc(WallMs(ms)), text);
-        }
     }
 }

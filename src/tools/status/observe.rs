@@ -65,7 +65,7 @@ impl Admin {
 struct Given {
     address: PeerAddress,
     srvr: Srvr,
-    /// `None`: it does not serve, so none was tried.
+    /// `None`: it does not serve, so it is not asked for one.
     session: Option<Result<u8, Error>>,
     list: Option<View>,
 }
