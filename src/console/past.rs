@@ -32,7 +32,6 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// A query ends before its request does, so that it can answer with what it has found.
 const QUERY_TIME: Duration = Duration::from_millis(limits::CONSOLE_REQUEST_MS - 5_000);
-const NICE: i32 = 10;
 const LIMIT: usize = 100;
 
 /// How long a follower's disk is given for what the others have committed already.
@@ -159,7 +158,7 @@ async fn ask<T: Send + 'static>(
     let (waiting, (answer, answered)) = (Waiting(Arc::default()), oneshot::channel());
     let is_gone = waiting.0.clone();
     let run = move || {
-        let _ = rustix::process::setpriority_process(None, NICE);
+        ringkeeper_sys::priority::lower();
         let is_over = || is_gone.load(Ordering::Relaxed) || Instant::now() > deadline;
         let found =
             committed::part_of(&files, standing.durable, standing.committed).ok_or(Error::Empty).and_then(|reach| {

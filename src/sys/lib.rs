@@ -9,6 +9,7 @@ pub mod durable;
 pub mod gssapi;
 pub mod history_files;
 pub mod layout;
+pub mod priority;
 #[allow(unsafe_code)]
 pub mod process;
 pub mod random;

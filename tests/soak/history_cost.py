@@ -83,16 +83,24 @@ def query(options: argparse.Namespace) -> None:
 def backup(options: argparse.Namespace) -> None:
     with serving("snapCount=1000000000\nsnapSizeLimitInKb=0\n") as (server, reach):
         bench(server, f"--measure load-znodes --count {int((options.millions or 10) * 1e6)}")
-        load, p99 = "-c 16 --rate 10000 --warmup 500ms --duration", {False: [], True: []}
+        # The command checks what it receives. On another machine that would take no CPU from the server or the load.
+        save = ["chrt", "--idle", "0", BINARY, "backup", "save", "-", *reach]
+        began = time.monotonic()
+        subprocess.run(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
+        # The load is measured for as long as a backup takes without it, so it never outlasts one.
+        seconds = time.monotonic() - began
+        load = f"-c 16 --rate 10000 --warmup 200ms --duration {seconds * 1000:.0f}ms"
+        calm, busy, took = [], [], []
         for number in range(options.rounds):
-            p99[False].append(bench(server, f"{load} 5s --root /calm{number}")["all"]["p99_us"])
+            calm.append(bench(server, f"{load} --root /calm{number}")["all"]["p99_us"])
             began = time.monotonic()
-            with subprocess.Popen([BINARY, "backup", "save", "-", *reach], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as saving:
-                p99[True].append(bench(server, f"{load} 5s --root /saving{number}")["all"]["p99_us"])
+            with subprocess.Popen(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as saving:
+                busy.append(bench(server, f"{load} --root /saving{number}")["all"]["p99_us"])
                 told = saving.communicate()[1]
             assert saving.returncode == 0, told
-            print(f"a backup has ended after {time.monotonic() - began:.0f} s")
-        print(f"p99 of 10:1 at 10,000 a second: {spread(p99[False], '.0f')} us; during a backup {spread(p99[True], '.0f')} us")
+            took.append(time.monotonic() - began)
+        print(f"a backup takes {seconds:.1f} s; beside the load {spread(took, '.1f')} s")
+        print(f"p99 of 10:1 at 10,000 a second: {spread(calm, '.0f')} us; during a backup {spread(busy, '.0f')} us")
 
 
 def main() -> None:

@@ -79,7 +79,7 @@ pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Snaps
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
     Ok(aside(move || {
         let mut bytes = 0;
-        let counted = ringkeeper_convert::write_backup(state.clone(), &mut |piece| {
+        let counted = encode(state.clone(), |piece| {
             bytes += piece.len();
             Ok(())
         });
@@ -87,6 +87,25 @@ pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<Snaps
         SnapshotBody { state, bytes, permit }
     })
     .await)
+}
+
+/// Encodes a state on a thread of its own, which lets the executors go first. Blocks.
+fn encode(state: Frozen, mut write: impl FnMut(&[u8]) -> Result<(), ConvertError> + Send) -> Result<(), ConvertError> {
+    let mut work = |state| {
+        ringkeeper_convert::write_backup(state, &mut |piece| {
+            std::thread::yield_now();
+            write(piece)
+        })
+    };
+    let on_thread = std::thread::scope(|scope| {
+        let (work, state) = (&mut work, state.clone());
+        let thread = std::thread::Builder::new().name("rk-backup".into()).spawn_scoped(scope, move || {
+            ringkeeper_sys::priority::lower();
+            work(state)
+        });
+        thread.map(|thread| thread.join().expect("a panic ends the process"))
+    });
+    on_thread.unwrap_or_else(|_| work(state))
 }
 
 impl SnapshotBody {
@@ -107,7 +126,7 @@ impl IntoResponse for SnapshotBody {
         tokio::task::spawn_blocking(move || {
             let mut permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
-            let sent = ringkeeper_convert::write_backup(state, &mut |piece| {
+            let sent = encode(state, |piece| {
                 pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
             });
             permit.has_succeeded = sent.is_ok();

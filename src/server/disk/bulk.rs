@@ -29,9 +29,6 @@ use crate::executor::helper::News;
 use crate::executor::placement;
 use crate::executor::wake::Wake;
 
-/// The nice value of threads whose work no client waits for: others get more of a shared CPU.
-const NICE: i32 = 10;
-
 /// glommio 0.9.0 goes to sleep with a task that is ready to run, if one of its timers expires just before it would run
 /// it. So its timer for time slices never does, and tasks give way by themselves. For the rare other case another thread
 /// wakes the executor at this interval.
@@ -228,8 +225,7 @@ fn start_thread(job: Job, task: Task) -> io::Result<()> {
 fn spawn(name: &str, is_urgent: bool, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let thread = thread::Builder::new().name(name.into()).spawn(move || {
         if !is_urgent {
-            // On Linux this changes only the calling thread. If it fails, the thread only takes more of a shared CPU.
-            let _ = rustix::process::setpriority_process(None, NICE);
+            ringkeeper_sys::priority::lower();
         }
         work();
     });

@@ -13,7 +13,6 @@ use ringkeeper_sys::clock;
 use ringkeeper_sys::history_files::HistoryFiles;
 
 const TICK: Duration = Duration::from_millis(200);
-const NICE: i32 = 10;
 
 /// A server is calm after so many ticks with few transactions each. A busy one leaves the indexing to the first query.
 const CALM_TICKS: u32 = 10;
@@ -54,7 +53,7 @@ pub fn start(config: &Config, machines: &Machines, effective: &Effective) -> io:
     keeper.files.may_write = true;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
     let run = move || {
-        let _ = rustix::process::setpriority_process(None, NICE);
+        ringkeeper_sys::priority::lower();
         loop {
             runtime.block_on(keeper.tick());
             std::thread::sleep(TICK);
