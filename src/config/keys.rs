@@ -453,6 +453,8 @@ pub static KEYS: &[Key] = &[
     // Ours.
     key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(parsers::own_line)), "this server's line server.N=... while the list of servers does not have it; written by the server"),
     key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "how many clients a second a member sends to the others before it stops; more if that would take over 5 s"),
+    key("ringkeeper.electionHoldMs", Ours, "2000", Ensemble(Reading::Native(0, U32_MAX, |_, _| {})), "how long a member keeps its clients' connections while a new leader is elected; 0 = it closes them at once"),
+    key("ringkeeper.linearizableReads", Ours, "false", Honoured(NativeBool(|_, _| {})), "every read sees all writes that were committed before it; otherwise only on connections that ask for it"),
     key("ringkeeper.peerAddresses", Ours, "members", Ensemble(Judged(parsers::peer_addresses)), "who may connect to the ports for members: members = the hosts in the list of servers, this machine, and callers with a proof; networks like 10.0.0.0/8,fd00::/8 = those as well; any = everybody"),
     key("ringkeeper.sslCrlFile", Ours, "", Honoured(Text(|d, v| d.config.client.secure.tls.revoked = secure::file(v))), "PEM file with lists of revoked certificates: clients with one of these are refused, and those that no list speaks of"),
     key("ringkeeper.purgeWhenFull", Ours, "true", Honoured(NativeBool(|d, v| d.config.journal.purge_when_full = v)), "when the disk is short of room, the oldest files that recovery does not need are deleted; false = the server waits for room"),

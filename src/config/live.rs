@@ -119,6 +119,17 @@ impl Config {
             && !self.effective.iter().any(|setting| setting.key == "snapCount" && setting.place.is_some())
     }
 
+    #[doc(hidden)]
+    pub fn election_hold_ms(&self) -> u64 {
+        let ms = super::value::parse_long(self.value("ringkeeper.electionHoldMs")).and_then(|ms| ms.try_into().ok());
+        ms.unwrap_or(ringkeeper_wire::base::limits::ELECTION_HOLD_MS)
+    }
+
+    #[doc(hidden)]
+    pub fn has_linearizable_reads(&self) -> bool {
+        super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
+    }
+
     fn value(&self, key: &str) -> &str {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }

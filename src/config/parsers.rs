@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
-use ringkeeper_machines::admin::Word;
+use ringkeeper_machines::admin::Whitelist;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
 use ringkeeper_wire::base::{ErrorCode, limits, saved};
@@ -40,7 +40,7 @@ pub(super) fn address(draft: &mut Draft, setting: &Setting) -> Setting {
 
 pub(super) fn four_letter_words(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     draft.four_letter_words = setting.value.clone();
-    let is_word = |name: &&str| ["", "*"].contains(name) || Word::ALL.iter().any(|word| word.name() == *name);
+    let is_word = |name: &&str| ["", "*"].contains(name) || Whitelist::knows(name);
     for name in setting.value.split(',').map(str::trim).filter(|name| !is_word(name)) {
         let text = format!("{}: there is no word {name}; `ringkeeper help words` lists them", setting.key);
         draft.warn(&setting.place, text);

@@ -99,7 +99,7 @@ fn encode(state: Frozen, mut write: impl FnMut(&[u8]) -> Result<(), ConvertError
     };
     let on_thread = std::thread::scope(|scope| {
         let (work, state) = (&mut work, state.clone());
-        let thread = std::thread::Builder::new().name("rk-backup".into()).spawn_scoped(scope, move || {
+        let thread = std::thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, move || {
             ringkeeper_sys::priority::lower();
             work(state)
         });
@@ -126,9 +126,7 @@ impl IntoResponse for SnapshotBody {
         tokio::task::spawn_blocking(move || {
             let mut permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
-            let sent = encode(state, |piece| {
-                pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
-            });
+            let sent = encode(state, |piece| pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone));
             permit.has_succeeded = sent.is_ok();
         });
         let headers = [

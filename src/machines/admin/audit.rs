@@ -3,6 +3,7 @@
 use ringkeeper_state::mail::{Audited, AuditedWrite, Body, Outcome};
 use ringkeeper_wire::base::{Acl, AuthIds, SessionId};
 use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::extension::{Done, Write};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, RawAcl, Request};
 
@@ -83,6 +84,16 @@ fn request_lines(record: &AuditedWrite) -> Vec<AuditLine> {
                 .collect(),
             None => vec![say(Fields::of("multiOperation"), Outcome::Failure)],
         },
+        // ZooKeeper cannot decode this multi, but it has been carried out: it has Keeper's operations.
+        Err(_) if record.op == OpCode::Multi && record.error.is_none() => {
+            let ops = Write::decode_multi(Reader::new(&record.request)).unwrap_or_default();
+            let slots = if let Body::Encoded(slots) = &record.body { &slots[..] } else { &[] };
+            let Ok(done) = Done::split(&ops, slots) else {
+                return vec![say(Fields::of("multiOperation"), Outcome::Failure)];
+            };
+            let changes = ops.iter().zip(&done).filter_map(|(op, done)| extension_fields(op, done));
+            changes.map(|fields| say(fields, Outcome::Success)).collect()
+        }
         // The request failed or is malformed, so the line names only its operation.
         _ => one(Fields::of(operation(record.op))),
     }
@@ -188,6 +199,19 @@ fn created_paths(body: &Body) -> Option<Vec<Option<String>>> {
             r.stat().ok()?;
         }
         created.push(path);
+    }
+}
+
+/// `None` if the operation has changed nothing.
+fn extension_fields<'a>(op: &'a Write<'_>, done: &'a Done<'_>) -> Option<Fields<'a>> {
+    match op {
+        Write::Plain(op) => slot_fields(op, done.created.as_deref()),
+        Write::CreateIfNotExists(create) => {
+            Some(Fields { znode_type: mode(create.flags), ..Fields::on("create", done.created.as_deref()?) })
+        }
+        Write::RemoveRecursive { path, .. } if done.deleted_count > 0 => Some(Fields::on("deleteRecursive", path)),
+        Write::TryRemove { path, .. } if done.deleted_count > 0 => Some(Fields::on("delete", path)),
+        _ => None,
     }
 }
 

@@ -15,6 +15,7 @@
 mod audit;
 pub mod fields;
 mod gauges;
+mod keeper_words;
 mod lists;
 mod monitor;
 mod prometheus;
@@ -25,6 +26,7 @@ mod watch_text;
 mod words;
 
 pub use audit::{AuditLine, audit_lines};
+pub(crate) use keeper_words::{KEEPER_API_VERSION, KeeperWord, keeper_flags};
 pub use prometheus::{Exporter, Metric, Process, catalogue};
 pub use render::{not_whitelisted, render};
 pub use survey::{Gathered, Survey};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
 
 use ringkeeper_state::mail::Report;
-use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Limit, Metrics, Namespaces, Sampled, Summary};
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Extra, Limit, Metrics, Namespaces, Sampled, Summary};
 
 use super::gauges::{GAUGES, GaugeInputs, QUOTA_GAUGES, Value, by_namespace};
 
@@ -90,7 +90,8 @@ impl<'a> CoreMetrics<'a> {
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64, &'static str)> {
         let counter = |it: &Counter| (it.name(), self.0.iter().map(|core| core.counter(*it)).sum(), it.help());
         let limit = |it: &Limit| (it.name(), self.0.iter().map(|core| core.met(*it)).sum(), it.help());
-        Counter::ALL.iter().map(counter).chain(Limit::ALL.iter().map(limit))
+        let extra = |it: &Extra| (it.name(), self.0.iter().map(|core| core.extra(*it)).sum(), it.help());
+        Counter::ALL.iter().map(counter).chain(Limit::ALL.iter().map(limit)).chain(Extra::ALL.iter().map(extra))
     }
 
     pub fn quota_exceeded(&self) -> BTreeMap<&'a str, u64> {

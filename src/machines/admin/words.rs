@@ -3,6 +3,8 @@
 
 use ringkeeper_state::mail::SurveyKind;
 
+use super::KeeperWord;
+
 /// ZK: FourLetterCommands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
@@ -125,12 +127,29 @@ impl Whitelist {
     /// if read-only mode is enabled.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Whitelist {
         let entries = || list.unwrap_or_default().split(',').map(str::trim);
-        Whitelist::of(|name| entries().any(|entry| entry == "*" || entry == name) || (read_only_mode && name == "isro"))
+        let has = |name: &str| entries().any(|entry| entry == name);
+        let Whitelist(bits) = Whitelist::of(|name| has("*") || has(name) || (read_only_mode && name == "isro"));
+        let keepers = KeeperWord::ALL.into_iter().filter(|(word, name)| has(name) || has("*") && !word.acts());
+        Whitelist(keepers.fold(bits, |bits, (word, _)| bits | keeper_bit(word)))
+    }
+
+    pub(crate) fn allows_keepers(self, word: KeeperWord) -> bool {
+        self.0 & keeper_bit(word) != 0
+    }
+
+    /// Whether ZooKeeper or Keeper has a word of this name that is answered here.
+    #[doc(hidden)]
+    pub fn knows(name: &str) -> bool {
+        Word::ALL.iter().any(|word| word.name() == name) || KeeperWord::ALL.iter().any(|(_, known)| *known == name)
     }
 
     pub fn allows(self, word: Word) -> bool {
         self.0 & 1 << word as u32 != 0
     }
+}
+
+fn keeper_bit(word: KeeperWord) -> u32 {
+    1 << (Word::ALL.len() + word as usize)
 }
 
 #[cfg(test)]

@@ -141,11 +141,12 @@ impl Shard {
 
     /// The memory that this shard's clients take, in bytes.
     pub(super) fn client_memory(&self) -> usize {
-        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + self.word_requests.bytes
+        let shared = self.word_requests.bytes + self.name_indexes.bytes();
+        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + shared
     }
 
-    /// While all clients together take too much memory, closes the callers of four-letter words first, then the largest
-    /// connections.
+    /// While all clients together take too much memory, drops the indexes of pages, then closes the callers of
+    /// four-letter words, then the largest connections.
     #[inline]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
         if self.client_memory() > self.allowance.memory_bytes {
@@ -156,6 +157,7 @@ impl Shard {
     #[cold]
     fn close_largest(&mut self, now: Now, out: &mut Effects) {
         self.conns.trim();
+        while self.client_memory() > self.allowance.memory_bytes && self.name_indexes.drop_oldest(|_| true) {}
         while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
         let taken = |c: &Conn| (c.memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
         let mut by_size: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();

@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_wire::base::{ConnId, Now, limits};
 use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::extension::Extension;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::RequestHeader;
 
@@ -123,6 +124,12 @@ impl Shard {
             if self.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
+            if self.name_indexes.has_garbage() {
+                self.name_indexes.tidy(self.settings.entries_at_once, now.mono);
+            }
+            if self.barriers.is_due() {
+                self.ask_for_barrier(out);
+            }
             self.budget.begin_turn();
         }
         self.enforce_memory_limit(now, out);
@@ -165,8 +172,8 @@ impl Shard {
         self.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
     }
 
-    /// Whether work is deferred: requests that have come already, many watches of closed connections, or lists for
-    /// four-letter words. The driver gets no other notice of it, so its next turn must follow at once.
+    /// Whether work is deferred: requests that have come already, many watches of closed connections, lists for
+    /// four-letter words, a read barrier to ask for, or names to free. The driver gets no other notice of it, so its next turn must follow at once.
     #[inline]
     pub fn has_left(&self) -> bool {
         self.has_deferred_work()
@@ -178,6 +185,8 @@ impl Shard {
         !self.budget.deferred.is_empty()
             || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
             || self.word_requests.has_work()
+            || self.barriers.is_due()
+            || self.name_indexes.has_garbage()
     }
 
     /// Defers the remaining requests of this connection to a later turn.
@@ -202,8 +211,14 @@ impl Shard {
             Some(OpCode::GetEphemerals | OpCode::MultiRead | OpCode::SetWatches | OpCode::SetWatches2) => {
                 self.budget.queue_cost_max()
             }
+            None if is_extension_read(payload) => self.budget.queue_cost_max(),
             _ => 0,
         };
         REQUEST + bytes(payload.len()) + answer
     }
+}
+
+fn is_extension_read(payload: &[u8]) -> bool {
+    let extension = RequestHeader::decode(&mut Reader::new(payload)).ok().and_then(|it| Extension::from_i32(it.op));
+    extension.is_some_and(|extension| !extension.is_write())
 }

@@ -4,15 +4,17 @@
 use ringkeeper_state::mail::metrics::{Advanced, Counter};
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
 use ringkeeper_state::tree::{Change, PREFETCHED, Znode, ZnodeKind};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, SessionId, ShardId, Xid, Zxid, limits, path};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, SessionId, ShardId, Xid, Zxid, limits, path};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
 use ringkeeper_wire::codec::request::RequestHeader;
 use ringkeeper_wire::codec::{Reader, Writer};
 
+use super::announced::AWAITS_KEEPER_WORD;
 use super::conn::{Phase, Replies};
+use super::keeper_writes::keeper_reply;
 use super::liveness::needs_lease_check;
-use super::queue::{Pending, Submitted};
+use super::queue::{Form, Pending, Submitted};
 use super::serve::RequestMeta;
 use super::{Effects, Shard, budget, mark_dirty};
 
@@ -60,6 +62,9 @@ impl Shard {
                 self.tree.absorb(change);
                 self.count_write(change, node, node.data_len());
                 self.count_ttl(node, Counter::TtlNodeCreatedCount);
+                if !self.name_indexes.is_empty() {
+                    self.name_indexes.on_inserted(node.path());
+                }
                 if !self.watches.is_empty() {
                     self.fire(EventKind::NodeCreated, node.path(), zxid, now, out);
                     self.fire_parent(node.path(), zxid, now, out);
@@ -73,6 +78,9 @@ impl Shard {
                 self.tree.absorb(change);
                 self.count_write(change, node, 0);
                 self.count_ttl(node, Counter::TtlNodeDeletedCount);
+                if !self.name_indexes.is_empty() {
+                    self.name_indexes.on_removed(node.path());
+                }
             }
             Change::SetData { node, .. } => {
                 self.tree.absorb(change);
@@ -119,7 +127,9 @@ impl Shard {
         self.budget.begin_visit();
         let open = self.conns.get(conn).filter(|c| c.phase != Phase::Closing);
         let Some((phase, is_check_due)) = open.map(|c| (c.phase, needs_lease_check(c, now.mono))) else {
-            if matches!(answer.kind, AnswerKind::Reply { .. }) {
+            if answer.to == Origin::barrier(self.settings.shard) {
+                self.on_barrier(&answer.kind, now, out);
+            } else if matches!(answer.kind, AnswerKind::Reply { .. }) {
                 self.metrics.count(Counter::StaleReplies);
             }
             return;
@@ -138,6 +148,9 @@ impl Shard {
             (AnswerKind::Behind, Phase::Connecting { .. }) => {
                 self.close_for_fault(conn, "client has seen a later zxid than this server", now, out);
             }
+            (AnswerKind::Reply { body: Body::Encoded(text), .. }, AWAITS_KEEPER_WORD) => {
+                self.reply_to_words(&[conn], String::from_utf8_lossy(text).into_owned(), now, out);
+            }
             (AnswerKind::Hangup, _) => self.close(conn, out),
             // No connection can be waiting for this answer. It comes from our own replica, so this is a bug.
             (kind, phase) => panic!("answer {kind:?} to a connection that is {phase:?}"),
@@ -154,13 +167,13 @@ impl Shard {
         out: &mut Effects,
     ) {
         let applied = self.applied;
-        let read_only = self.read_only_field(old_client);
+        let (read_only, reads) = (self.read_only_field(old_client), self.usual_reads());
         let Some(c) = self.conns.get_mut(conn) else { return };
         let is_new = c.session == SessionId::NONE;
-        c.phase = Phase::Live;
+        (c.phase, c.reads) = (Phase::Live, reads);
         (c.session, c.timeout_ms) = (session, timeout_ms);
         let password = self.settings.passwords.of(session);
-        ConnectResponse { timeout_ms, session, password, read_only }.encode(&mut c.output);
+        c.welcome(&ConnectResponse { timeout_ms, session, password, read_only });
         c.replies = Replies::Replicated;
         let latency_ms = now.mono.millis_since(c.last_active);
         c.last_active = now.mono;
@@ -192,10 +205,18 @@ impl Shard {
     ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Submitted { xid: expected, op, bytes, arrived }) = c.queue.pop_submitted() else {
+        let Some(Submitted { xid: expected, op, form, bytes, arrived }) = c.queue.pop_submitted() else {
             panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
         };
         assert_eq!(xid, expected, "replies come in the order of the requests");
+        let keepers;
+        let (error, body) = match form {
+            Form::Plain => (error, body),
+            _ => {
+                keepers = keeper_reply(&mut self.keeper_requests, conn, form, (error, body));
+                (keepers.0, &keepers.1)
+            }
+        };
         let start = c.output.len();
         reply::reply(&mut c.output, xid, applied, error, |w| match body {
             Body::None | Body::Refused(_) => {}

@@ -9,7 +9,10 @@ use ringkeeper_auth::sasl::Progress;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
 use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::ConnectResponse;
+use ringkeeper_wire::codec::wide::WideXids;
 
+use super::barrier::Reads;
 use super::liveness::{ConnLease, TouchSlot};
 use super::queue::{Pending, RequestQueue};
 use super::slices::Sliced;
@@ -57,7 +60,8 @@ pub struct Conn {
     pub is_dirty: bool,
     /// Whether the driver reads from the socket: the last answer of `Shard::wants_input`.
     pub is_reading: bool,
-    /// The connection waits for room in the whole shard (it is in `Shard::stalled`), or for the Kerberos library.
+    /// The connection waits for room in the whole shard (it is in `Shard::stalled`), for the Kerberos library, or for a
+    /// read barrier.
     pub is_stalled: bool,
     /// The last visit ended before all requests were served.
     pub is_deferred: bool,
@@ -86,6 +90,11 @@ pub struct Conn {
     pub touch_slot: TouchSlot,
     /// `None`: the connection is served without a lease.
     pub lease: Option<Box<ConnLease>>,
+    pub reads: Reads,
+    /// The client has begun by reading Keeper's feature flags, as ClickHouse does.
+    pub expects_keeper: bool,
+    /// The client's xids have 64 bits. `input` is in ZooKeeper's form all the same.
+    pub wide: Option<Box<WideXids>>,
     pub stats: ConnStats,
 }
 
@@ -152,7 +161,18 @@ impl Conn {
             last_active: now.mono,
             touch_slot: TouchSlot::default(),
             lease: None,
+            reads: Reads::Local,
+            expects_keeper: false,
+            wide: None,
             stats: ConnStats::new(now.wall),
+        }
+    }
+
+    /// Answers the handshake.
+    pub fn welcome(&mut self, response: &ConnectResponse) {
+        response.encode(&mut self.output);
+        if let Some(wide) = &mut self.wide {
+            wide.on_welcome(&mut self.output);
         }
     }
 

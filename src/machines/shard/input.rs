@@ -1,19 +1,22 @@
 //! From bytes to requests: four-letter words, the handshake, frames, and where each request goes.
 
-use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Limit};
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Extra, Limit};
 use ringkeeper_state::mail::{Connect, Service, Submit, ToReplica};
 use ringkeeper_state::tree::{PREFETCHED, auth};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, SessionId, Xid, Zxid, limits};
+use ringkeeper_wire::codec::extension::{Extension, announced};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{self, ConnectResponse};
 use ringkeeper_wire::codec::request::{ConnectRequest, PlainRead, Request, RequestHeader, first_path, is_ordered};
+use ringkeeper_wire::codec::wide::Hello;
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
+use super::barrier::Reads;
 use super::conn::Phase;
 use super::liveness::{ConnLease, needs_lease_check};
-use super::queue::{Pending, Submitted};
+use super::queue::{Form, Pending, Submitted};
 use super::{Effects, Shard, budget, mark_dirty};
-use crate::admin::{self, Word};
+use crate::admin::{self, KeeperWord, Word};
 
 /// Bodies of requests are cut from pieces of memory of this size.
 const ARENA_BYTES: usize = 64 * 1024;
@@ -21,13 +24,20 @@ const ARENA_BYTES: usize = 64 * 1024;
 /// Fewer bytes than this are hardly more than one request.
 const PIPELINE_BYTES: usize = 256;
 
+fn keeper_write(code: i32) -> Option<Extension> {
+    Extension::from_i32(code).filter(|extension| extension.is_write())
+}
+
 impl Shard {
     /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono))) {
-            Some((Phase::Live, true)) if self.close_if_lease_expired(conn, now, out) => 0,
-            Some((Phase::Live, _)) => self.take_requests(conn, bytes, now, out),
-            Some((Phase::Accepted, _)) if !bytes.is_empty() => self.on_first_bytes(conn, bytes, now, out),
+        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.reads)) {
+            Some((Phase::Live, true, _)) if self.close_if_lease_expired(conn, now, out) => 0,
+            Some((Phase::Live, _, Reads::Local)) => self.take_requests(conn, bytes, now, out),
+            Some((Phase::Live, _, Reads::Linearizable { cleared_bytes })) => {
+                self.take_linearizable(conn, bytes, cleared_bytes, now, out)
+            }
+            Some((Phase::Accepted, ..)) if !bytes.is_empty() => self.on_first_bytes(conn, bytes, now, out),
             _ => 0,
         }
     }
@@ -53,12 +63,23 @@ impl Shard {
         if let Some(used) = self.maybe_word(conn, bytes, now, out) {
             return used;
         }
+        match Hello::of(bytes) {
+            Ok(Hello::Other) => {}
+            Ok(Hello::Incomplete) => return 0,
+            Ok(Hello::Wide(payload, used)) => {
+                self.metrics.count_extra(Extra::WideConnections);
+                let Some(c) = self.conns.get_mut(conn) else { return 0 };
+                c.wide.get_or_insert_default().narrow(&bytes[used..], &mut c.input);
+                self.on_handshake(conn, &payload, now, out);
+                return bytes.len();
+            }
+            Err(Malformed(reason)) => {
+                self.close_for_fault(conn, reason, now, out);
+                return 0;
+            }
+        }
         match frame::cut(bytes, self.settings.frame_bytes_max.min(limits::HANDSHAKE_BYTES_MAX)) {
             Ok(Some((payload, used))) => {
-                self.budget.charge(budget::REQUEST + budget::bytes(payload.len()));
-                self.stats.received += 1;
-                let Some(c) = self.conns.get_mut(conn) else { return used };
-                c.stats.received += 1;
                 self.on_handshake(conn, payload, now, out);
                 used
             }
@@ -77,7 +98,7 @@ impl Shard {
     }
 
     /// Takes the requests of a live session, until one of them has to wait.
-    fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+    pub(super) fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         let mut at = 0;
         let throttled_since = self.conns.get(conn).and_then(|c| c.queue.throttled_since());
         let is_late = self.is_late(throttled_since, now.mono);
@@ -129,6 +150,10 @@ impl Shard {
     /// Answers a four-letter word, and returns how many bytes were used. `None` if the bytes do not begin with a word.
     fn maybe_word(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) -> Option<usize> {
         let head = rest.first_chunk::<4>()?;
+        if let Some(word) = KeeperWord::from_bytes(*head) {
+            self.on_keeper_word(conn, *head, word, now, out);
+            return Some(rest.len());
+        }
         let word = Word::from_bytes(*head)?;
         let is_allowed = self.settings.words.allows(word);
         let argument = rest[4..].first_chunk::<8>().map(|bytes| i64::from_be_bytes(*bytes));
@@ -168,8 +193,9 @@ impl Shard {
             return true;
         }
         self.outstanding.requests >= limits::MAILBOX_MESSAGES
-            && RequestHeader::decode(&mut Reader::new(payload))
-                .is_ok_and(|header| OpCode::from_i32(header.op).is_some_and(OpCode::goes_to_replica))
+            && RequestHeader::decode(&mut Reader::new(payload)).is_ok_and(|RequestHeader { op, .. }| {
+                OpCode::from_i32(op).is_some_and(OpCode::goes_to_replica) || keeper_write(op).is_some()
+            })
     }
 
     fn stall(&mut self, conn: ConnId, since: Instant) {
@@ -204,6 +230,9 @@ impl Shard {
 
     /// The first frame. A password is checked before anything else learns of the claim (parity UB-09).
     fn on_handshake(&mut self, conn: ConnId, payload: &[u8], now: Now, out: &mut Effects) {
+        self.budget.charge(budget::REQUEST + budget::bytes(payload.len()));
+        self.stats.received += 1;
+        self.conns.get_mut(conn).into_iter().for_each(|c| c.stats.received += 1);
         let Ok(request) = ConnectRequest::decode(payload) else {
             self.metrics.count(Counter::UnsuccessfulHandshake);
             return self.close_for_fault(conn, "not a handshake", now, out);
@@ -257,7 +286,7 @@ impl Shard {
     pub(super) fn refuse_handshake(&mut self, conn: ConnId, old_client: bool, out: &mut Effects) {
         let read_only = self.read_only_field(old_client);
         let Some(c) = self.conns.get_mut(conn) else { return };
-        ConnectResponse { timeout_ms: 0, session: SessionId::NONE, password: [0; 16], read_only }.encode(&mut c.output);
+        c.welcome(&ConnectResponse { timeout_ms: 0, session: SessionId::NONE, password: [0; 16], read_only });
         c.stats.sent += 1;
         self.stats.sent += 1;
         mark_dirty(c, out);
@@ -302,7 +331,20 @@ impl Shard {
             return self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out);
         }
         match goes {
-            Some(op) if is_ordered(op, record.clone()) => self.submit(conn, header.xid, op, payload, now, out),
+            Some(OpCode::Multi) => match self.form_of_multi(record.clone()) {
+                Some(form) => self.submit(conn, (header.xid, OpCode::Multi, form), payload, now, out),
+                None if is_first => self.serve(conn, header, record, now.mono, now, out),
+                None => self.enqueue_local(conn, op, payload, now),
+            },
+            Some(op) if is_ordered(op, record.clone()) => {
+                self.submit(conn, (header.xid, op, Form::Plain), payload, now, out)
+            }
+            None if op.is_none() && keeper_write(header.op).is_some() => match keeper_write(header.op) {
+                Some(extension) if self.service != Service::ReadOnly => {
+                    self.submit_alone(conn, (header.xid, extension), record, now, out)
+                }
+                _ => self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out),
+            },
             _ if is_first => self.serve(conn, header, record, now.mono, now, out),
             _ => self.enqueue_local(conn, op, payload, now),
         }
@@ -317,7 +359,15 @@ impl Shard {
         c.queue.push(Pending::local(payload, cost, 0, now.mono));
     }
 
-    fn submit(&mut self, conn: ConnId, xid: Xid, op: OpCode, payload: &[u8], now: Now, out: &mut Effects) {
+    #[inline]
+    pub(super) fn submit(
+        &mut self,
+        conn: ConnId,
+        (xid, op, form): (Xid, OpCode, Form),
+        payload: &[u8],
+        now: Now,
+        out: &mut Effects,
+    ) {
         if self.refuses_writes && op.is_audited() {
             // Clients know it as "not done, try again later".
             return self.refuse(conn, xid, ErrorCode::ThrottledOp, out);
@@ -331,13 +381,16 @@ impl Shard {
         self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
         let body = self.arena.split().freeze();
         self.metrics.count(Counter::RequestCommitQueued);
-        c.queue.push(Pending::Submitted(Submitted { xid, op, bytes: payload.len() as u32, arrived: now.mono }));
+        if form != Form::Plain {
+            self.keeper_requests.entry(conn).or_default().push_back(body.clone());
+        }
+        c.queue.push(Pending::Submitted(Submitted { xid, op, form, bytes: payload.len() as u32, arrived: now.mono }));
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
         self.outstanding.add(payload.len());
     }
 
     /// Answers with an error, behind all earlier answers.
-    fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
+    pub(super) fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         if c.queue.is_empty() {
             self.answer_error(conn, xid, error, out);
@@ -376,6 +429,10 @@ impl Shard {
             (Some("ip"), _) => Some(Vec::new()),
             // So is the name in the client's certificate.
             (Some("x509"), _) if self.has_certificate(conn) => Some(Vec::new()),
+            (Some(announced::LINEARIZABLE), _) => {
+                self.make_linearizable(conn);
+                Some(Vec::new())
+            }
             (Some("ensemble"), name) if self.settings.ensemble_names.is_some() => {
                 if !self.is_ensemble(name.unwrap_or_default()) {
                     return self.close_for_fault(

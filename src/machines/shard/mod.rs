@@ -4,6 +4,7 @@
 //! ```text
 //!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)
 //!                                                  -> burst.rs (the same for plain reads, many at a time)
+//!                                                  -> wider_reads.rs, pages.rs (multiRead, and lists beyond ZooKeeper's)
 //!                                                  -> Submit   (writes, sync: to the replica)
 //!   mail  -> commit.rs (absorb, fire watches, answer, then the requests that waited behind the answer)
 //! ```
@@ -16,14 +17,19 @@
 
 mod admission;
 mod allowance;
+mod announced;
+mod barrier;
 mod budget;
 mod burst;
 mod commit;
 mod conn;
 mod console;
 mod input;
+mod keeper_writes;
 mod liveness;
+mod name_index;
 mod outstanding;
+mod pages;
 mod queue;
 mod report;
 mod sasl;
@@ -35,6 +41,7 @@ mod throttle;
 mod tls;
 mod watch_list;
 mod watches;
+mod wider_reads;
 mod word_replies;
 mod words;
 
@@ -49,12 +56,15 @@ use std::net::SocketAddr;
 pub use admission::{Admission, Refusal};
 use allowance::AllowanceShare;
 pub use allowance::{Allowance, Pool};
+use barrier::Barriers;
 use budget::TurnBudget;
 use bytes::BytesMut;
 pub use conn::java_address;
 use conn::{Conn, Phase, Replies, Slots};
 pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
+use keeper_writes::KeeperRequests;
 use liveness::Touches;
+use name_index::NameIndexes;
 use outstanding::Outstanding;
 use queue::Pending;
 use ringkeeper_auth::sasl::TicketOrder;
@@ -92,6 +102,11 @@ pub struct Shard {
     /// This shard's share of the limits for clients.
     allowance: AllowanceShare,
     word_requests: WordRequests,
+    barriers: Barriers,
+    name_indexes: NameIndexes,
+    keeper_requests: KeeperRequests,
+    /// Every voter could order Keeper's writes.
+    has_keeper_writes: bool,
     /// The xids of the SASL requests whose tokens the Kerberos library is checking.
     pending_logins: BTreeMap<ConnId, Xid>,
     /// Connections to look at when their output is flushed: their queue waits for room in the output, or `slow.rs`
@@ -170,6 +185,10 @@ impl Shard {
             outstanding: Outstanding::new(&settings),
             allowance: AllowanceShare::new(&settings),
             word_requests: WordRequests::default(),
+            barriers: Barriers::default(),
+            name_indexes: NameIndexes::default(),
+            keeper_requests: KeeperRequests::new(),
+            has_keeper_writes: false,
             pending_logins: BTreeMap::new(),
             blocked: BTreeSet::new(),
             budget: TurnBudget::new(settings.visit_nanos, settings.turn_nanos),
@@ -210,7 +229,10 @@ impl Shard {
         c.last_active = now.mono;
         self.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.budget.begin_visit();
-        if c.input.is_empty() {
+        if let Some(wide) = &mut c.wide {
+            wide.narrow(bytes, &mut c.input);
+            self.resume_input(conn, now, out);
+        } else if c.input.is_empty() {
             self.prefetch(bytes);
             let used = self.consume(conn, bytes, now, out);
             if used < bytes.len()
@@ -244,7 +266,11 @@ impl Shard {
             ToShard::Serve(service) => self.on_serve(service, out),
             ToShard::Lease(lease) => self.on_lease(lease),
             ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
-            ToShard::Reset(past) => (self.tree, self.applied) = (past.tree, past.zxid),
+            ToShard::KeeperWrites(are_on) => self.has_keeper_writes = are_on,
+            ToShard::Reset(past) => {
+                (self.tree, self.applied) = (past.tree, past.zxid);
+                while self.name_indexes.drop_oldest(|_| true) {}
+            }
             ToShard::Survey { ticket, kind } => self.on_survey(ticket, kind, out),
             ToShard::Report { conn, kind, report } => self.on_report(conn, kind, report, now, out),
         }
@@ -255,6 +281,7 @@ impl Shard {
     /// its leader is shut down, though not its process). Four-letter words are always answered.
     fn on_serve(&mut self, service: Service, out: &mut Effects) {
         (self.service, self.lease) = (service, None);
+        self.barriers.clear();
         let clients: Vec<ConnId> = self
             .conns
             .iter()
@@ -300,6 +327,7 @@ impl Shard {
         self.tick_word_replies(now, out);
         self.allowance.borrow(&self.settings, self.client_memory());
         self.report_slow(now.mono, out);
+        self.name_indexes.tidy(0, now.mono);
         self.release_stalled(now, out);
     }
 
@@ -308,6 +336,9 @@ impl Shard {
         match self.conns.get_mut(conn) {
             Some(c) => {
                 c.is_dirty = false;
+                if let Some(wide) = &mut c.wide {
+                    wide.widen(&mut c.output);
+                }
                 &mut c.output
             }
             None => {
@@ -328,6 +359,9 @@ impl Shard {
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.last_active = now.mono;
+        if let Some(wide) = &mut c.wide {
+            wide.on_sent(c.output.len());
+        }
         if !c.output.is_empty() {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
@@ -523,6 +557,7 @@ impl Shard {
         while let Some(pending) = self.conns.get_mut(conn).and_then(|c| c.queue.pop()) {
             self.outstanding.remove(pending.bytes());
         }
+        self.keeper_requests.remove(&conn);
         self.watches.forget(conn.slot);
         self.paused.remove(&conn.slot);
         self.blocked.remove(&conn);

@@ -35,8 +35,17 @@ pub enum Pending {
 pub struct Submitted {
     pub xid: Xid,
     pub op: OpCode,
+    pub form: Form,
     pub bytes: u32,
     pub arrived: Instant,
+}
+
+/// The form in which a client expects the reply to a submitted request; see `keeper_writes.rs`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Form {
+    Plain,
+    KeeperMulti,
+    KeeperAlone,
 }
 
 impl Pending {

@@ -2,14 +2,15 @@
 //!
 //! A read borrows from the frame, the tree and the connection's output. It allocates nothing, unless it sets a watch.
 
-use ringkeeper_state::mail::metrics::{Advanced, Counter, Limit, Metrics};
+use ringkeeper_state::mail::metrics::{Advanced, Counter, Metrics};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::tree::{AclId, Node, Tree, acl};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
+use ringkeeper_wire::codec::extension::Extension;
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::{ReadOp, Request, RequestHeader};
+use ringkeeper_wire::codec::request::{Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
 use super::budget::{self, Cost, ENTRY};
@@ -92,14 +93,39 @@ impl Shard {
         out: &mut Effects,
     ) {
         let Some(op) = OpCode::from_i32(header.op).filter(|op| is_for_clients(*op)) else {
+            if let Some(extension) = Extension::from_i32(header.op) {
+                return self.serve_extension(conn, (extension, header, arrived), record, now, out);
+            }
             let Some(c) = self.conns.get_mut(conn) else { return };
             reply::reply(&mut c.output, header.xid, Zxid::NONE, Some(ErrorCode::Unimplemented), |_| {});
             mark_dirty(c, out);
             return self.close_for_fault(conn, "unsupported operation", now, out);
         };
         let meta = RequestMeta { xid: header.xid, op, arrived };
-        match self.answer(conn, &meta, &Request::decode(op, record)) {
-            Served::Now { bytes, error } => self.finish_request(conn, &meta, bytes, error, now, out),
+        match op {
+            OpCode::MultiRead => self.serve_multi_read(conn, &meta, record, now, out),
+            _ => self.serve_request(conn, &meta, &Request::decode(op, record), now, out),
+        }
+    }
+
+    #[inline]
+    pub(super) fn serve_request(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        request: &Result<Request<'_>, Malformed>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        match self.answer(conn, meta, request) {
+            Served::Now { bytes, error: Some(ErrorCode::NoNode) } => {
+                let Some(read) = request.as_ref().ok().and_then(Shard::as_announced) else {
+                    return self.finish_request(conn, meta, bytes, Some(ErrorCode::NoNode), now, out);
+                };
+                self.conns.get_mut(conn).into_iter().for_each(|c| c.output.truncate(c.output.len() - bytes));
+                self.serve_read(conn, meta, &read, now, out);
+            }
+            Served::Now { bytes, error } => self.finish_request(conn, meta, bytes, error, now, out),
             Served::InSlices => {
                 self.serve_slice(conn, now, out);
                 if self.conns.get(conn).is_some_and(|c| c.sliced.is_some()) {
@@ -204,21 +230,6 @@ impl Shard {
                 }
                 Ok(())
             }
-            Request::MultiRead(ref ops) => {
-                let end = w.0.len() + limits::MULTI_READ_FRAMES * settings.frame_bytes_max;
-                let mut cost = 0;
-                for op in ops {
-                    if w.0.len() > end || cost > limits::MULTI_READ_NANOS {
-                        budget.charge(cost);
-                        metrics.meet(Limit::MultiRead);
-                        return Err(ErrorCode::MarshallingError);
-                    }
-                    cost += ENTRY + view.multi_read(w, op);
-                }
-                budget.charge(cost);
-                reply::multi_end(w);
-                Ok(())
-            }
             Request::AddWatch { ref path, mode } => {
                 let mode = match mode {
                     0 => Mode::Persistent,
@@ -235,13 +246,14 @@ impl Shard {
             Request::CheckWatches { ref path, kind } => super::watches::check(watches, c.id.slot, key(path), kind),
             Request::RemoveWatches { ref path, kind } => super::watches::remove(watches, c.id.slot, key(path), kind),
             // Cannot come here: writes that can be decoded went to the replica, auth and sasl were answered when
-            // they were read, and setWatches above.
+            // they were read, and setWatches and multiRead above.
             Request::Create(_)
             | Request::Delete { .. }
             | Request::SetData { .. }
             | Request::SetAcl { .. }
             | Request::Sync { .. }
             | Request::Multi(_)
+            | Request::MultiRead(_)
             | Request::SetWatches(_)
             | Request::Reconfig(_)
             | Request::CloseSession
@@ -367,7 +379,7 @@ pub(super) struct View<'a> {
 impl<'a> View<'a> {
     /// The znode, if it is there (else NoNode) and this connection may read it (else NoAuth).
     #[inline]
-    fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
+    pub fn readable(&self, path: &str) -> Result<Node<'a>, ErrorCode> {
         let node = self.tree.get(path).ok_or(ErrorCode::NoNode)?;
         if self.may_read(&node) { Ok(node) } else { Err(ErrorCode::NoAuth) }
     }
@@ -381,28 +393,6 @@ impl<'a> View<'a> {
     fn permits(&self, node: &Node<'a>, wanted: i32) -> bool {
         node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
     }
-
-    /// Writes one result of a multiRead (parity MU-08, MU-11). Returns the cost of a list of children without its
-    /// bytes.
-    fn multi_read(&self, w: &mut Writer<'_>, op: &ReadOp<'_>) -> Cost {
-        let (ReadOp::GetData { path } | ReadOp::GetChildren { path }) = op;
-        match (self.readable(path), op) {
-            (Ok(node), ReadOp::GetData { .. }) => {
-                reply::multi_header(w, OpCode::GetData.code(), 0);
-                data_and_stat(w, &node);
-            }
-            (Ok(node), ReadOp::GetChildren { .. }) => {
-                reply::multi_header(w, OpCode::GetChildren.code(), 0);
-                children(w, self.tree, &node);
-                return node.num_children() as Cost * ENTRY;
-            }
-            (Err(error), _) => {
-                reply::multi_header(w, -1, error.code());
-                w.i32(error.code());
-            }
-        }
-        0
-    }
 }
 
 #[inline]
@@ -412,7 +402,7 @@ fn data_and_stat(w: &mut Writer<'_>, node: &Node<'_>) {
 }
 
 /// Writes the names of the children; returns the sum of their lengths.
-fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
+pub(super) fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
     w.i32(node.num_children() as i32);
     let mut bytes = 0;
     for name in tree.children(node) {
@@ -423,7 +413,7 @@ fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
 }
 
 /// The path under which a watch is stored. The empty path is an alias of the root, but events call it "/".
-fn key(path: &str) -> &str {
+pub(super) fn key(path: &str) -> &str {
     if path.is_empty() { "/" } else { path }
 }
 

@@ -9,6 +9,7 @@ use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid};
 use ringkeeper_wire::codec::{Writer, reply};
 
 use super::budget::{Cost, ENTRY};
+use super::pages::PendingPage;
 use super::serve::{RequestMeta, count_read};
 use super::watches::PendingWatches;
 use super::{Effects, Shard};
@@ -18,6 +19,7 @@ use super::{Effects, Shard};
 pub(super) enum Sliced {
     List(ListReply),
     Watches(PendingWatches),
+    Page(PendingPage),
 }
 
 /// A list that is being written.
@@ -51,7 +53,7 @@ impl Sliced {
     pub fn events(&mut self) -> Option<&mut Vec<u8>> {
         match self {
             Sliced::List(list) => Some(&mut list.written.events),
-            Sliced::Watches(_) => None,
+            Sliced::Watches(_) | Sliced::Page(_) => None,
         }
     }
 
@@ -60,6 +62,7 @@ impl Sliced {
         match self {
             Sliced::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
             Sliced::Watches(watches) => watches.memory(),
+            Sliced::Page(page) => page.memory(),
         }
     }
 }
@@ -73,6 +76,7 @@ impl Shard {
         let rest = match *sliced {
             Sliced::List(list) => self.list_slice(conn, list, now, out).map(Sliced::List),
             Sliced::Watches(watches) => self.watch_slice(conn, watches, now, out).map(Sliced::Watches),
+            Sliced::Page(page) => self.page_slice(conn, page, now, out).map(Sliced::Page),
         };
         if let Some(c) = self.conns.get_mut(conn) {
             c.sliced = rest.map(Box::new);

@@ -4,6 +4,7 @@
 mod allowance;
 mod budget;
 mod bursts;
+mod extensions;
 mod fuzz;
 mod leases;
 mod limits;

@@ -249,6 +249,7 @@ fn boot(
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     booted.replica.purge_when_full(config.journal.purge_when_full);
+    booted.replica.hold_clients_for(config.election_hold_ms());
     booted.replica.snapshot_by_bytes(config.snapshots_by_bytes());
     booted.replica.begin_with_room(
         SpaceMeter::new(dirs.clone()).carry_out(Default::default()),
@@ -275,7 +276,9 @@ fn boot(
                 passwords: passwords.clone(),
                 ..shard_settings(config, kerberos, shard, shard_count)
             };
-            Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool)
+            let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
+            shard.linearize_reads(config.has_linearizable_reads());
+            shard
         })
         .collect();
     Ok(Booted { replica: booted.replica, shards, says: booted.effects })

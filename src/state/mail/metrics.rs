@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{ServerId, SplitMix64, limits, path};
+use ringkeeper_wire::codec::extension::Extension;
 
 use super::Spread;
 
@@ -132,6 +133,42 @@ Limit {
     HttpConnections = "limit_http_connections": "HTTP connections that were closed to make room for another",
     Surveys = "limit_surveys": "four-letter words that waited to be answered together",
 }}
+
+family! {
+/// How often clients used what ZooKeeper does not have. Operations in a multi count, too.
+#[doc(hidden)]
+Extra {
+    FilteredList = "op_count_filtered_list": "Keeper's operation 500",
+    CheckNotExists = "op_count_check_not_exists": "Keeper's operation 501",
+    CreateIfNotExists = "op_count_create_if_not_exists": "Keeper's operation 502",
+    RemoveRecursive = "op_count_remove_recursive": "Keeper's operation 503",
+    CheckStat = "op_count_check_stat": "Keeper's operation 504",
+    TryRemove = "op_count_try_remove": "Keeper's operation 505",
+    ListWithData = "op_count_list_with_data": "Keeper's operation 506",
+    ListRecursive = "op_count_list_recursive": "Keeper's operation 507",
+    ListWithOptions = "op_count_list_with_options": "Keeper's operation 508",
+    ChildrenPage = "op_count_children_page": "pages of children",
+    WideConnections = "xid64_connection_count": "handshakes that ask for 64-bit xids",
+    ReadBarriers = "read_barrier_count": "rounds to a quorum for linearizable reads",
+    ElectionsHeld = "elections_held_count": "elections through which this member kept its clients",
+}}
+
+impl From<Extension> for Extra {
+    fn from(extension: Extension) -> Extra {
+        match extension {
+            Extension::FilteredList => Extra::FilteredList,
+            Extension::CheckNotExists => Extra::CheckNotExists,
+            Extension::CreateIfNotExists => Extra::CreateIfNotExists,
+            Extension::RemoveRecursive => Extra::RemoveRecursive,
+            Extension::CheckStat => Extra::CheckStat,
+            Extension::TryRemove => Extra::TryRemove,
+            Extension::ListWithData => Extra::ListWithData,
+            Extension::ListRecursive => Extra::ListRecursive,
+            Extension::ListWithOptions => Extra::ListWithOptions,
+            Extension::ChildrenPage => Extra::ChildrenPage,
+        }
+    }
+}
 
 family! {
 /// Summaries of count, sum, smallest and largest. Times are milliseconds.
@@ -464,6 +501,7 @@ pub struct Follower {
 pub struct Metrics {
     counters: [u64; Counter::COUNT],
     limits: [u64; Limit::COUNT],
+    extras: [u64; Extra::COUNT],
     basic: [Summary; Basic::COUNT],
     basic_spreads: Box<[Spread; Basic::COUNT]>,
     advanced: Vec<Sampled>,
@@ -483,6 +521,7 @@ impl Default for Metrics {
         Metrics {
             counters: [0; Counter::COUNT],
             limits: [0; Limit::COUNT],
+            extras: [0; Extra::COUNT],
             basic: [Summary::default(); Basic::COUNT],
             basic_spreads: Box::new(std::array::from_fn(|_| Spread::default())),
             followers: BTreeMap::new(),
@@ -516,6 +555,16 @@ impl Metrics {
     /// Counts that a client has reached this limit.
     pub fn meet(&mut self, limit: Limit) {
         self.limits[limit as usize] += 1;
+    }
+
+    #[doc(hidden)]
+    pub fn count_extra(&mut self, extra: impl Into<Extra>) {
+        self.extras[extra.into() as usize] += 1;
+    }
+
+    #[doc(hidden)]
+    pub fn extra(&self, extra: Extra) -> u64 {
+        self.extras[extra as usize]
     }
 
     #[inline]

@@ -6,7 +6,8 @@ use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::{ShardReport, SlowRequestFacts, SurveyKind};
 
-/// A request that must be ordered: a write, `sync`, or closeSession. Its record has decoded once already.
+/// A request that must be ordered: a write, `sync`, or closeSession. Its record has decoded once already. A `sync`
+/// without a session is a shard's read barrier.
 #[derive(Clone, Debug)]
 pub struct Submit {
     pub origin: Origin,
@@ -53,6 +54,11 @@ pub enum ToReplica {
     Survey {
         origin: Origin,
         kind: SurveyKind,
+    },
+    /// One of Keeper's four-letter words, for the replica. The answer is a `Reply` with the text.
+    KeeperWord {
+        origin: Origin,
+        word: [u8; 4],
     },
     /// This shard's part of a survey, in answer to `ToShard::Survey`.
     Surveyed {

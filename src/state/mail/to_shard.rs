@@ -98,6 +98,8 @@ pub enum ToShard {
     Lease(Lease),
     /// The session that this connection asks for was opened with a shorter timeout.
     Opened { conn: ConnId, timeout_ms: i32 },
+    /// Whether every voter could order Keeper's writes, so that they may be announced.
+    KeeperWrites(bool),
     /// The history has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this
     /// time.
     Reset(Box<Past>),

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 
 use ringkeeper_wire::base::{ErrorCode, Perms, path};
+use ringkeeper_wire::codec::extension::announced;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::CreateRequest;
 use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
-use super::{Prep, parent_of};
+use super::{Prep, missing, parent_of};
 use crate::tree::acl::normalise;
 use crate::tree::{TTL_MAX_MS, ZnodeKind, is_dead_limit_path};
 
@@ -46,7 +47,7 @@ impl Prep<'_> {
         }
         let parent_path = parent_of(&request.path)?;
         let acl = normalise(&request.acl, self.ids, &self.rules.auth)?;
-        let parent = self.tree.get_parent(parent_path).ok_or(ErrorCode::NoNode)?;
+        let parent = self.tree.get_parent(parent_path).ok_or_else(|| missing(&request.path))?;
         self.require(&parent, Perms::CREATE)?;
 
         let created = parent.stored_cversion();
@@ -61,6 +62,9 @@ impl Prep<'_> {
         }
         if self.tree.get(&path).is_some() {
             return Err(ErrorCode::NodeExists);
+        }
+        if parent_path == announced::PARENT && announced::ALL.contains(&&*path) {
+            return Err(ErrorCode::BadArguments);
         }
         if matches!(parent.kind(), ZnodeKind::Ephemeral(_)) {
             return Err(ErrorCode::NoChildrenForEphemerals);

@@ -4,11 +4,13 @@
 //! The order of the checks is part of the protocol: the first failed check decides the error code (parity 1.6).
 
 mod create;
+mod extension;
 mod former;
 
 use std::borrow::Cow;
 
 use ringkeeper_wire::base::{ErrorCode, Id, Perms, path};
+use ringkeeper_wire::codec::extension::announced;
 use ringkeeper_wire::codec::request::{MultiOp, RawAcl, Request};
 use ringkeeper_wire::codec::txn::Txn;
 
@@ -63,18 +65,23 @@ impl Prep<'_> {
     }
 
     fn delete<'a>(&self, path: Cow<'a, str>, version: i32) -> Result<Txn<'a>, ErrorCode> {
-        let parent = parent_of(&path)?;
-        if matches!(&*path, "/" | path::ZOOKEEPER | path::QUOTA | path::CONFIG) {
-            return Err(ErrorCode::BadArguments);
-        }
-        let parent = self.node(parent)?;
-        self.require(&parent, Perms::DELETE)?;
-        let node = self.node(&path)?;
+        let node = self.deletable(&path)?;
         next_version(node.znode().version(), version)?;
         if node.num_children() > 0 {
             return Err(ErrorCode::NotEmpty);
         }
         Ok(Txn::Delete { path, container: false })
+    }
+
+    /// The znode at `path`, if its parent allows this client to delete it.
+    #[inline(always)]
+    fn deletable(&self, path: &str) -> Result<Node<'_>, ErrorCode> {
+        let parent = parent_of(path)?;
+        if matches!(path, "/" | path::ZOOKEEPER | path::QUOTA | path::CONFIG) {
+            return Err(ErrorCode::BadArguments);
+        }
+        self.require(&self.tree.get(parent).ok_or_else(|| missing(path))?, Perms::DELETE)?;
+        self.node(path)
     }
 
     /// The transaction that deletes a znode for the reaper. The znode may have changed since the reaper found it, so it
@@ -127,7 +134,7 @@ impl Prep<'_> {
     }
 
     fn node(&self, path: &str) -> Result<Node<'_>, ErrorCode> {
-        self.tree.get(path).ok_or(ErrorCode::NoNode)
+        self.tree.get(path).ok_or_else(|| missing(path))
     }
 
     /// The znode at `path`. The path is validated only if there is no such znode, because all paths in the tree are
@@ -136,7 +143,7 @@ impl Prep<'_> {
     fn valid_node(&self, path: &str) -> Result<Node<'_>, ErrorCode> {
         match self.node(path) {
             Ok(node) if !path.is_empty() => Ok(node),
-            _ if path::is_valid(path) => Err(ErrorCode::NoNode),
+            _ if path::is_valid(path) => Err(missing(path)),
             _ => Err(ErrorCode::BadArguments),
         }
     }
@@ -156,6 +163,12 @@ impl Prep<'_> {
             Err(ErrorCode::QuotaExceeded)
         }
     }
+}
+
+/// The error for a path that is not in the tree. The announced znodes can only be read.
+#[cold]
+fn missing(path: &str) -> ErrorCode {
+    if announced::ALL.contains(&path) { ErrorCode::BadArguments } else { ErrorCode::NoNode }
 }
 
 /// The path of the parent, for a create or delete. ZooKeeper splits the path before it validates it. So a path without

@@ -225,6 +225,14 @@ impl SessionTable {
         }
     }
 
+    /// The leader is gone, and with it all that this server knew of other members' clients.
+    #[doc(hidden)]
+    pub fn forget_remote_owners(&mut self) {
+        for session in self.sessions.values_mut() {
+            session.owner.take_if(|owner| owner.conn().is_none());
+        }
+    }
+
     /// Links end, but their members keep their clients. `member` tells which member had a link.
     pub fn unlink(&mut self, member: impl Fn(LinkId) -> Option<ServerId>) {
         for session in self.sessions.values_mut() {

@@ -226,6 +226,12 @@ impl Tree {
         self.slots_from(node.first_child()).map(move |slot| text(&slot.znode().path_bytes()[prefix..]))
     }
 
+    /// A znode's children, the newest first.
+    #[doc(hidden)]
+    pub fn child_nodes<'a>(&'a self, node: &Node<'a>) -> impl Iterator<Item = Node<'a>> + use<'a> {
+        self.slots_from(node.first_child()).map(|slot| Node { tree: self, znode: slot.znode(), slot })
+    }
+
     /// A list of siblings.
     fn slots_from(&self, first: u32) -> impl Iterator<Item = &Slot> {
         let mut next = first;

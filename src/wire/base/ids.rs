@@ -186,6 +186,12 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Stands for all of a shard's connections that wait for a read barrier.
+    #[doc(hidden)]
+    pub fn barrier(shard: ShardId) -> Origin {
+        Origin { shard, ..Origin::ELSEWHERE }
+    }
+
     /// A client of another member, which has no connection here.
     pub const ELSEWHERE: Origin =
         Origin { shard: ShardId(u16::MAX), conn: ConnId { slot: u32::MAX, generation: u32::MAX } };

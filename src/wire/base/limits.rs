@@ -131,6 +131,14 @@ pub const TURN_NANOS: u64 = 4_000_000;
 /// clients are served in between. A slice is well below [`VISIT_NANOS`].
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
+/// The most children in one page. It also ends before its reply is longer than `jute.maxbuffer`.
+#[doc(hidden)]
+pub const PAGE_ENTRIES_MAX: usize = 10_000;
+
+/// The default of `ringkeeper.electionHoldMs`: enough for an election that an Apache member wins.
+#[doc(hidden)]
+pub const ELECTION_HOLD_MS: u64 = 2_000;
+
 /// A multiRead's reply may be as long as this many of the longest frames (`jute.maxbuffer`); beyond it the request
 /// fails with MarshallingError. Clients refuse replies longer than one frame.
 pub const MULTI_READ_FRAMES: usize = 16;

@@ -20,6 +20,12 @@ pub struct Terms {
     pub is_behind_expiry: bool,
     /// The learner's, or the leader's.
     pub identity: Option<Identity>,
+    /// In an answer: the leader logs each move of a session, and has a quorum confirm each `sync`.
+    pub logs_moves: bool,
+    /// In a question: the learner could order Keeper's writes. In an answer: every voter could.
+    pub has_keeper_writes: bool,
+    /// In a question: the operator wants this learner to lead.
+    pub asks_to_lead: bool,
 }
 
 const QUESTION_BYTES: usize = 12;
@@ -41,6 +47,7 @@ impl Terms {
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
+        data.extend([self.logs_moves, self.has_keeper_writes, self.asks_to_lead].map(u8::from));
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -55,12 +62,10 @@ impl Terms {
 
     fn read(data: &[u8], usual: usize) -> Option<Terms> {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
-        Some(Terms {
-            age_ms: u64::try_from(r.i32().ok()?).ok()?,
-            is_mixed: r.bool().ok()?,
-            is_behind_expiry: r.bool().ok()?,
-            identity: Stamp::cut(r.rest()).0.identity,
-        })
+        let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
+        let (Stamp { identity, .. }, flags) = Stamp::cut(r.rest());
+        let [logs_moves, has_keeper_writes, asks_to_lead] = std::array::from_fn(|at| flags.get(at) == Some(&1));
+        Some(Terms { age_ms, is_mixed, is_behind_expiry, identity, logs_moves, has_keeper_writes, asks_to_lead })
     }
 }
 
@@ -70,7 +75,7 @@ mod tests {
 
     #[test]
     fn others_read_a_question_about_a_session_that_does_not_exist() {
-        let terms = Terms { age_ms: 70, is_mixed: true, ..Terms::default() };
+        let terms = Terms { age_ms: 70, is_mixed: true, has_keeper_writes: true, ..Terms::default() };
         let (question, answer) = (terms.question().data.unwrap(), terms.answer().data.unwrap());
         assert_eq!((Terms::of_question(&question), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
         assert_eq!(Revalidate::decode(&question).unwrap().session, SessionId::NONE);

@@ -6,6 +6,7 @@
 //! meaning of a request, or whether the client has the permission for it.
 
 mod chunks;
+pub mod extension;
 pub mod frame;
 pub mod jute;
 pub mod lease;
@@ -20,6 +21,7 @@ pub mod stamp;
 pub mod succession;
 pub mod txn;
 pub mod vote;
+pub mod wide;
 pub mod writers;
 
 pub use chunks::Chunks;

@@ -123,7 +123,8 @@ pub enum MultiOp<'a> {
     Check { path: Str<'a>, version: i32 },
 }
 
-/// One operation inside a multiRead. Its watch flag is ignored (parity MU-05).
+/// One operation inside ZooKeeper's multiRead, which ignores its watch flag (parity MU-05). The server decodes the wider
+/// one of `extension.rs`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ReadOp<'a> {
     GetData { path: Str<'a> },
@@ -274,15 +275,19 @@ pub enum Request<'a> {
 ///
 /// The record is only skipped here. The core that orders the request decodes it.
 #[inline]
-pub fn is_ordered(op: OpCode, mut record: Reader<'_>) -> bool {
+pub fn is_ordered(op: OpCode, record: Reader<'_>) -> bool {
     match op {
-        OpCode::Multi => {
-            let mut ops = std::iter::from_fn(|| multi_op(&mut record).transpose());
-            ops.find_map(Result::err) != Some(Malformed::NULL_ACL)
-        }
+        OpCode::Multi => multi_fault(record) != Some(Malformed::NULL_ACL),
         OpCode::Sync | OpCode::Reconfig | OpCode::CloseSession => Request::decode(op, record).is_ok(),
         _ => op.goes_to_replica() && skip_write(op, record).is_ok(),
     }
+}
+
+/// Why ZooKeeper cannot decode this record of a multi; `None` if it can.
+#[inline]
+#[doc(hidden)]
+pub fn multi_fault(mut record: Reader<'_>) -> Option<Malformed> {
+    std::iter::from_fn(|| multi_op(&mut record).transpose()).find_map(Result::err)
 }
 
 impl<'a> Request<'a> {
@@ -369,7 +374,7 @@ fn skip_write(op: OpCode, mut reader: Reader<'_>) -> Result<(), Malformed> {
     Ok(())
 }
 
-fn create<'a>(op: OpCode, r: &mut Reader<'a>) -> Result<CreateRequest<'a>, Malformed> {
+pub(super) fn create<'a>(op: OpCode, r: &mut Reader<'a>) -> Result<CreateRequest<'a>, Malformed> {
     Ok(CreateRequest {
         op,
         path: r.string()?,
@@ -381,7 +386,7 @@ fn create<'a>(op: OpCode, r: &mut Reader<'a>) -> Result<CreateRequest<'a>, Malfo
 }
 
 /// MultiHeader: type, done, err (parity MU-01). `None` for the header that ends the multi.
-fn multi_header(r: &mut Reader<'_>) -> Result<Option<i32>, Malformed> {
+pub(super) fn multi_header(r: &mut Reader<'_>) -> Result<Option<i32>, Malformed> {
     let op = r.i32()?;
     let done = r.bool()?;
     r.i32()?;
@@ -394,8 +399,13 @@ fn multi<'a>(r: &mut Reader<'a>) -> Result<Vec<MultiOp<'a>>, Malformed> {
 
 /// The next operation of a multi; `None` behind the last one.
 fn multi_op<'a>(r: &mut Reader<'a>) -> Result<Option<MultiOp<'a>>, Malformed> {
-    let Some(code) = multi_header(r)? else { return Ok(None) };
-    Ok(Some(match OpCode::from_i32(code) {
+    multi_header(r)?.map(|code| multi_record(code, r)).transpose()
+}
+
+/// The record behind the header of one of ZooKeeper's operations in a multi.
+#[inline]
+pub(super) fn multi_record<'a>(code: i32, r: &mut Reader<'a>) -> Result<MultiOp<'a>, Malformed> {
+    Ok(match OpCode::from_i32(code) {
         Some(op @ (OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl)) => {
             MultiOp::Create(multi_create(create(op, r)?)?)
         }
@@ -403,7 +413,7 @@ fn multi_op<'a>(r: &mut Reader<'a>) -> Result<Option<MultiOp<'a>>, Malformed> {
         Some(OpCode::SetData) => MultiOp::SetData { path: r.string()?, data: r.buffer()?, version: r.i32()? },
         Some(OpCode::Check) => MultiOp::Check { path: r.string()?, version: r.i32()? },
         _ => return Err(Malformed("operation is not allowed in a multi")),
-    }))
+    })
 }
 
 /// Inside a multi the flags decide the kind of a create. Bad flags make the whole frame malformed (parity MU-17). ZK:

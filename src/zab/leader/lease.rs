@@ -2,9 +2,9 @@
 //! learners are served on that (`mail::Lease`). A leader that loses its quorum abdicates, so that the learners that
 //! still reach it are free to vote.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
-use ringkeeper_wire::base::{Instant, LinkId, Zxid};
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::Packet;
 
@@ -34,6 +34,10 @@ pub(super) struct QuorumLease {
     last_expiry: Zxid,
     /// A member of an earlier epoch that knows no leases may be serving clients.
     is_after_mixed: bool,
+    /// The voters that could order Keeper's writes when they were last seen.
+    keeper_voters: BTreeSet<ServerId>,
+    /// The learner that has asked to lead.
+    candidate: Option<ServerId>,
 }
 
 impl Leader {
@@ -62,6 +66,33 @@ impl Leader {
     #[doc(hidden)]
     pub fn is_mixed(&self) -> bool {
         self.lease.is_after_mixed || self.learners.are_mixed()
+    }
+
+    /// Takes over what an earlier leader has said: these voters can order Keeper's writes.
+    #[doc(hidden)]
+    pub fn set_keeper_voters(&mut self, voters: BTreeSet<ServerId>) {
+        self.lease.keeper_voters = voters;
+    }
+
+    /// Whether every voter could order Keeper's writes. One that is away counts as it was last seen.
+    #[doc(hidden)]
+    pub fn review_keeper_writes(&mut self) -> bool {
+        let able = &mut self.lease.keeper_voters;
+        for (_, link) in self.learners.iter().filter(|(_, link)| link.stage == LinkStage::Live) {
+            match link.reports.has_keeper_writes() {
+                Some(true) if self.views.newest().members.contains_key(&link.server) => _ = able.insert(link.server),
+                Some(false) => _ = able.remove(&link.server),
+                _ => {}
+            }
+        }
+        let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
+        let mut voters = views.flat_map(|view| view.members.keys().filter(|id| view.is_voter(**id)));
+        voters.all(|id| *id == self.me || able.contains(id))
+    }
+
+    #[doc(hidden)]
+    pub fn take_candidate(&mut self) -> Option<ServerId> {
+        self.lease.candidate.take()
     }
 
     /// A quorum has acknowledged NEWLEADER, which was sent at `since` or later.
@@ -102,8 +133,28 @@ impl Leader {
         let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
         let last = self.lease.last_expiry;
         let is_behind_expiry = last > self.last_committed || learner.syncs.is_holding(last);
-        let (is_mixed, identity) = (self.is_mixed(), self.learners.identity());
-        self.learners.grant(link, Terms { age_ms, is_mixed, is_behind_expiry, identity }, out);
+        if asked.asks_to_lead {
+            self.lease.candidate = Some(learner.server);
+        }
+        let terms = Terms {
+            age_ms,
+            is_mixed: self.is_mixed(),
+            is_behind_expiry,
+            identity: self.learners.identity(),
+            logs_moves: true,
+            has_keeper_writes: self.review_keeper_writes(),
+            asks_to_lead: false,
+        };
+        self.learners.grant(link, terms, out);
+    }
+
+    /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed.
+    #[doc(hidden)]
+    pub fn answer_when_committed(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+        match self.learners.get_mut(link) {
+            Some(learner) if learner.is_ringkeeper => learner.syncs.answer(self.last_proposed, None, answer.to_bytes()),
+            _ => self.answer_in_order(link, answer, out),
+        }
     }
 
     /// Sends an answer about a session. An Apache learner gets it behind the answers that still wait, because an Apache

@@ -32,6 +32,11 @@ impl Reports {
         self.has_answered && self.terms.is_none()
     }
 
+    /// Whether the learner could order Keeper's writes; `None` until that shows.
+    pub fn has_keeper_writes(&self) -> Option<bool> {
+        self.terms.map(|terms| terms.has_keeper_writes).or(self.is_foreign().then_some(false))
+    }
+
     /// Whether the learner, or an observer behind it, keeps serving clients until its master has been silent for
     /// syncLimit.
     fn is_mixed(&self) -> bool {

@@ -62,6 +62,17 @@ impl Core {
         ErrorCode::MarshallingError
     }
 
+    /// A recursive removal does not fit into one transaction.
+    pub fn on_removal_too_large(&mut self, session: SessionId, now: Now) {
+        self.telemetry.metrics.meet(Limit::Multi);
+        if let Some(left_out) = self.refusal_log.allow(now.mono) {
+            tracing::warn!(
+                code = "RK4007", %session, left_out,
+                "a client's recursive removal is refused: see ringkeeper.maxMultiOperations and jute.maxbuffer"
+            );
+        }
+    }
+
     /// A client's multi would keep all other clients waiting for too long. Returns the error for the client.
     pub fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
         self.telemetry.metrics.meet(Limit::Multi);

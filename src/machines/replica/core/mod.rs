@@ -15,6 +15,7 @@ mod capacity;
 mod expiry_clock;
 #[cfg(test)]
 mod grid;
+mod keeper_words;
 mod multi;
 mod order;
 mod past;
@@ -45,6 +46,7 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_state::writers::Recorder;
 use ringkeeper_wire::base::{Now, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
+pub use sessions::MOVE_XID;
 pub use slow::OrderedBy;
 use snapshots::Snapshots;
 pub use snapshots::SnapshotsOnDisk;
@@ -169,6 +171,7 @@ impl Core {
             ToReplica::Connect(connect) => self.on_connect(&connect, now, out),
             ToReplica::Gone { origin, session } => self.on_gone(session, origin),
             ToReplica::Heard { shard, sessions, through } => self.on_touches(shard, &sessions, through),
+            ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, out),
             ToReplica::TurnedAway(_) => {} // Only during a restore, which the log tells of.
             ToReplica::Slow(requests) => self.telemetry.slow.record(requests, OrderedBy::ThisServer, now.mono),
             ToReplica::Survey { origin, kind } => {

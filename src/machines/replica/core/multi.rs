@@ -8,14 +8,25 @@ use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{ErrorCode, Now};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
-use ringkeeper_wire::codec::request::MultiOp;
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use ringkeeper_wire::codec::{Writer, reply as wire};
 
 use super::Core;
 
 impl Core {
-    pub fn propose_multi(&mut self, submit: &Submit, ops: &[MultiOp<'_>], ephemerals: Result<(), ErrorCode>, now: Now) {
+    /// `prepare` appends the transactions of one operation, or none and fails.
+    pub fn propose_multi<'a, Op>(
+        &mut self,
+        submit: &Submit,
+        ops: &[Op],
+        ephemerals: Result<(), ErrorCode>,
+        now: Now,
+        prepare: impl Fn(&Prep<'_>, &Op, &mut Vec<Txn<'a>>) -> Result<(), ErrorCode>,
+    ) {
+        if ops.len() > self.settings.multi_ops_max {
+            let code = self.on_multi_too_long(submit.session, ops.len(), now);
+            return self.refuse(submit, code, now);
+        }
         let header = self.next_header(submit.session, submit.xid, now.wall);
         self.tree.savepoint();
         let mut changes = Changes::new();
@@ -26,35 +37,37 @@ impl Core {
         let mut failed = None;
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
         let (weight_max, mut outgrown) = (self.weight_max(), None);
-        for op in ops {
+        'ops: for (at, op) in ops.iter().enumerate() {
             let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-            match prep.prepare_op(op) {
-                Ok(txn) => {
-                    bytes += txn.slot_bytes();
-                    if bytes > bytes_max {
-                        break;
-                    }
-                    if let Err(code) = self.apply_slot(&header, &txn, &mut changes, &mut slots) {
-                        panic!("{} was judged legal but does not apply: {code:?}", header.zxid);
-                    }
-                    outgrown = (self.weight() > weight_max).then(|| outgrown.unwrap_or(txns.len()));
-                    txns.push(txn);
+            let before = txns.len();
+            if let Err(code) = prepare(&prep, op, &mut txns) {
+                failed = Some((at, code));
+                break;
+            }
+            for txn in &txns[before..] {
+                bytes += txn.slot_bytes();
+                if bytes > bytes_max {
+                    break 'ops;
                 }
-                Err(code) => {
-                    failed = Some(code);
-                    break;
+                if let Err(code) = self.apply_slot(&header, txn, &mut changes, &mut slots) {
+                    panic!("{} was judged legal but does not apply: {code:?}", header.zxid);
                 }
             }
+            outgrown = (self.weight() > weight_max).then(|| outgrown.unwrap_or(at));
         }
         if let Some(at) = outgrown.filter(|_| failed.is_none() && bytes <= bytes_max) {
-            txns.truncate(at);
-            failed = Some(self.on_tree_full(submit.session, now));
+            failed = Some((at, self.on_tree_full(submit.session, now)));
         }
-        if let Some(code) = failed {
+        if let Some((at, code)) = failed {
+            if code == ErrorCode::MarshallingError {
+                self.on_removal_too_large(submit.session, now);
+            }
             changes.clear();
             slots.clear();
-            // The slots before the one that failed keep their operation in the log, as Apache has it.
-            encode_failed_slots(&mut slots, txns.len(), code, ops.len());
+            encode_failed_slots(&mut slots, at, code, ops.len());
+            // The slots before the one that failed keep their operation in the log, as Apache has it. A learner tells
+            // by their number which one has failed.
+            txns.truncate(at);
             txns.push(Txn::Error { code: code.code() });
             txns.resize_with(ops.len(), || Txn::Error { code: ErrorCode::RuntimeInconsistency.code() });
         }

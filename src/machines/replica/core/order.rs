@@ -11,6 +11,7 @@ use std::sync::Arc;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
 use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::Request;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
@@ -38,6 +39,7 @@ impl Core {
     pub fn order(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
         let request = match Request::decode(submit.op, Reader::new(&submit.body)) {
             Ok(request) => request,
+            Err(_) if submit.op == OpCode::Multi => return self.order_extensions(submit, ephemerals, now),
             Err(malformed) => return self.refuse(submit, malformed_error(submit.op, malformed), now),
         };
         match request {
@@ -51,11 +53,9 @@ impl Core {
                 self.close_session(submit.session, submit.xid, now);
                 self.writers.on_ordered(submit.session, self.last_proposed, &submit.ids, &self.settings.rules.auth);
             }
-            Request::Multi(ops) if ops.len() > self.settings.multi_ops_max => {
-                let code = self.on_multi_too_long(submit.session, ops.len(), now);
-                self.refuse(submit, code, now);
-            }
-            Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now),
+            Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now, |prep, op, txns| {
+                prep.prepare_op(op).map(|txn| txns.push(txn))
+            }),
             // A standalone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
             Request::Reconfig(_) if self.settings.reconfig_enabled => {
                 self.refuse(submit, ErrorCode::Unimplemented, now)
@@ -74,6 +74,16 @@ impl Core {
                 }
             }
         }
+    }
+
+    /// A multi that ZooKeeper cannot decode. It may have Keeper's operations.
+    #[inline(never)]
+    fn order_extensions(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
+        let Ok(ops) = Write::decode_multi(Reader::new(&submit.body)) else {
+            return self.refuse(submit, ErrorCode::MarshallingError, now);
+        };
+        let room = (self.settings.multi_ops_max, self.settings.record_bytes_max);
+        self.propose_multi(submit, &ops, ephemerals, now, |prep, op, txns| prep.prepare_write(op, room, txns));
     }
 
     /// Proposes a single operation that has passed validation.

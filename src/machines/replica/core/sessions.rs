@@ -3,14 +3,17 @@
 use std::borrow::Cow;
 
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Answer, AnswerKind, Body, Connect, Entry};
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
 use ringkeeper_state::session::Owner;
 use ringkeeper_state::tree::EphemeralWalk;
-use ringkeeper_wire::base::{Instant, Now, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid};
 use ringkeeper_wire::codec::txn::Txn;
 
 use super::{Admitted, Core};
 use crate::replica::Effects;
+
+/// See [`Core::log_move`].
+pub const MOVE_XID: Xid = Xid::NOTIFICATION;
 
 impl Core {
     /// A handshake with a standalone server. The shard has checked the password of a session that claims to exist.
@@ -89,6 +92,14 @@ impl Core {
             self.answer(before, AnswerKind::Hangup);
         }
         self.sessions.set_owner(session, Some(owner));
+    }
+
+    /// Logs that a session has a new connection, for the members that keep theirs through an election. To other servers
+    /// it is a request that has failed, with an xid that no request has.
+    pub fn log_move(&mut self, session: SessionId, now: Now) {
+        let header = self.next_header(session, MOVE_XID, now.wall);
+        self.log(&header, &Admitted::error(ErrorCode::SessionMoved), None, now);
+        self.waiting.push(Entry { zxid: header.zxid, changes: Changes::new(), answer: None });
     }
 
     /// The connection of this server that a session's client is on.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ringkeeper_state::mail::{AuditedWrite, Changes, Entry};
+use ringkeeper_state::mail::{Answer, AuditedWrite, Changes, Entry};
 use ringkeeper_wire::base::Zxid;
 
 /// Lives on: the replication core.
@@ -62,6 +62,23 @@ impl ReleaseQueue {
         self.entries.insert(at, Entry { zxid: begin, changes: Changes::new(), answer: None });
     }
 
+    /// Queues answers, each right before the entry of its zxid, or first if that has left. `released`: the last zxid
+    /// that has left.
+    pub fn insert_answers(&mut self, answers: Vec<(Zxid, Answer)>, mut released: Zxid) {
+        debug_assert!(self.unconfirmed.is_empty(), "a learner confirms nothing");
+        let (mut answers, mut entries) =
+            (answers.into_iter().peekable(), std::mem::take(&mut self.entries).into_iter());
+        loop {
+            let next = entries.next();
+            while let Some((_, answer)) = answers.next_if(|(zxid, _)| next.as_ref().is_none_or(|it| *zxid <= it.zxid)) {
+                self.push(Entry { zxid: released, changes: Changes::new(), answer: Some(answer) });
+            }
+            let Some(next) = next else { return };
+            released = next.zxid;
+            self.push(next);
+        }
+    }
+
     /// Drops all answers, because their clients are gone. The proposals stay: they may still be committed.
     pub fn forget_answers(&mut self) {
         self.unconfirmed.clear();
@@ -87,7 +104,7 @@ impl ReleaseQueue {
 
 #[cfg(test)]
 mod tests {
-    use ringkeeper_state::mail::{Answer, AnswerKind};
+    use ringkeeper_state::mail::AnswerKind;
     use ringkeeper_wire::base::{ConnId, Origin, ShardId};
 
     use super::*;

@@ -114,6 +114,8 @@ impl Member {
             member.tick_writer_notes(cx);
             member.leases.renew_as_leader(&member.role, member.service(), cx);
             member.tick_epoch_change(cx);
+            member.tick_election_hold(cx);
+            member.tick_keeper(cx);
         });
         self.handle(turn, |member, cx| {
             member.serve_read_only_when_due(cx);
@@ -200,8 +202,7 @@ impl Member {
     fn check(&self, core: &Core) {
         core.check();
         assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
-        let is_alone =
-            self.service() == Service::Everybody && !self.is_in_epoch() && !self.epoch_change.holds_clients();
+        let is_alone = self.service() == Service::Everybody && !self.is_in_epoch() && !self.holds_clients();
         assert!(!is_alone, "clients are served without a leader");
     }
 

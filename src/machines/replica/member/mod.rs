@@ -6,7 +6,7 @@
 //!   Resting (journal at rest, memory equals disk) -> Looking -elected-> Leading, Following
 //! ```
 //!
-//! A role ends by closing all its links and clients, unless the next epoch is a planned one. What was logged stays
+//! A role ends by closing all its links and clients, unless they can wait for the next epoch. What was logged stays
 //! logged, and the next leader decides whether it was committed. The server votes only when nothing is on its way to
 //! the disk, because its vote says what the disk holds (spec: quorum 5, 22; ZOOKEEPER-2845, 4712).
 //!
@@ -15,10 +15,11 @@
 //! | `events.rs` | every event enters here, and the steps that it causes are carried out here |
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
 //! | `writers.rs` | the notes on who made each transaction |
+//! | `keeper.rs` | ClickHouse Keeper's feature flags and words |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
 //! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
 //! | `learner/` | following and observing: dialling, synchronization, forwarded requests |
-//! | `clients/` | handshakes, local sessions, leases, read-only mode, shutdown |
+//! | `clients/` | handshakes, local sessions, leases, the hold through an election, read barriers, read-only mode, shutdown |
 //! | `reconfig/` | the list of servers |
 //! | `epoch_change/` | planned epochs: zxid rollover, leadership transfer, restore of a backup |
 //!
@@ -31,6 +32,7 @@ mod clients;
 mod election;
 mod epoch_change;
 mod events;
+mod keeper;
 mod leader;
 mod learner;
 mod links;
@@ -41,6 +43,8 @@ mod write_path;
 mod writers;
 
 use bytes::Bytes;
+use clients::barriers::Barriers;
+use clients::election_hold::ElectionHold;
 use clients::leases::Leases;
 use clients::sessions::Clients;
 use election::diagnostics::Diagnostics;
@@ -49,6 +53,7 @@ use election::stalls::DiskStalls;
 use election::voting::Voting;
 use epoch_change::plan::EpochChange;
 use events::IdleSteps;
+use keeper::KeeperWrites;
 use leader::learner_sync::LearnerSync;
 use learner::dialling::Dialler;
 use learner::forwarding::Forwarding;
@@ -78,6 +83,9 @@ pub struct Member {
     forwarding: Forwarding,
     leases: Leases,
     epoch_change: EpochChange,
+    pub(super) election_hold: ElectionHold,
+    pub(super) barriers: Barriers,
+    keeper_writes: KeeperWrites,
     stalls: DiskStalls,
     diagnostics: Diagnostics,
     pub(super) epochs: EpochFiles,
@@ -119,6 +127,9 @@ impl Member {
             forwarding: Forwarding::default(),
             leases: Leases::new(turn.core.settings.shard_count, now.mono),
             epoch_change: EpochChange::default(),
+            election_hold: ElectionHold::default(),
+            barriers: Barriers::default(),
+            keeper_writes: KeeperWrites::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
             epochs: EpochFiles::new(&epochs),

@@ -31,7 +31,7 @@ impl Member {
         let lists_local = kind == SurveyKind::Dump && self.settings.local_sessions;
         let report = core.report(kind, now);
         ReplicaReport {
-            service: self.service(),
+            service: self.reported_service(),
             host: host_facts(&report.host, &self.settings),
             server_state: self.state_name(),
             member: Some(self.member_report(kind, core, now)),
@@ -41,8 +41,13 @@ impl Member {
         }
     }
 
+    /// To operators and probes a member without a leader does not serve, though its clients stay.
+    fn reported_service(&self) -> Service {
+        if self.election_hold.is_on() { Service::Nobody } else { self.service() }
+    }
+
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
-        let is_serving = self.service() == Service::Everybody;
+        let is_serving = self.reported_service() == Service::Everybody;
         let (peer_state, epoch) = match (&self.role, self.voting.election().state()) {
             (Role::Leading(leader), _) if leader.is_established() => ("leading - broadcast", Epoch(leader.epoch())),
             (Role::Leading(leader), _) => ("leading - discovery", Epoch(leader.epoch())),

@@ -34,7 +34,7 @@ use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
 use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
 use super::role::Role;
-use crate::replica::core::{Admitted, Core, HistoryState, sync_echo};
+use crate::replica::core::{Admitted, Core, HistoryState, MOVE_XID, sync_echo};
 
 impl Member {
     /// (1) A request of a client of this server.
@@ -42,10 +42,13 @@ impl Member {
         if cx.core.failed || self.service() == Service::Nobody {
             return; // The connection is being closed; an unanswered request is an honest "maybe".
         }
-        cx.core.telemetry.on_request();
         let session = submit.session;
+        if session == SessionId::NONE {
+            return self.barriers.on_asked(&submit, &mut self.role, &mut self.forwarding, cx);
+        }
+        cx.core.telemetry.on_request();
         self.resume_reconfig_of(session, cx);
-        let client = cx.core.client_of(session).or_else(|| self.clients.local().owner(session));
+        let client = self.clients.connection_of(session, cx.core);
         if self.forwarding.is_superseded(session, Requester::Client(submit.origin)) || client != Some(submit.origin) {
             // The session has expired, is closed, or has moved to another connection (parity SE-21).
             return disconnect(submit.origin, &self.role, cx);
@@ -227,11 +230,16 @@ impl Member {
             Txn::CloseSession { .. } => {
                 let owner = core.sessions.close(header.session).and_then(Owner::conn);
                 self.forwarding.forget(header.session);
+                self.election_hold.forget(header.session);
                 core.ended.iter_mut().for_each(|ended| ended.note(header.session));
                 // A client that has closed its session is answered. One whose session has expired is disconnected.
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
             Txn::Reconfig { .. } => self.on_view_logged(cx),
+            Txn::Error { .. } if header.cxid == MOVE_XID => {
+                self.forwarding.on_moved(header.session);
+                self.election_hold.on_moved(header.session, core);
+            }
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),
             _ => {}
         }

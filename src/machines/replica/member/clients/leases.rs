@@ -64,6 +64,8 @@ pub struct LeaseRequests {
     unanswered: VecDeque<LeaseRequest>,
     /// When this server has last asked on its own behalf.
     last: Instant,
+    /// The next request says that the operator wants this server to lead.
+    pub asks_to_lead: bool,
 }
 
 struct LeaseRequest {
@@ -135,6 +137,9 @@ impl Leases {
             is_mixed: observers.is_some_and(|it| it.are_mixed()),
             is_behind_expiry: false,
             identity,
+            logs_moves: false,
+            has_keeper_writes: true,
+            asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
@@ -200,6 +205,11 @@ impl Leases {
         }
     }
 
+    /// The last time at which a quorum is known to have followed the leader.
+    pub fn led(&self) -> Instant {
+        self.led
+    }
+
     /// Whether this member has had no news of a quorum for longer than the shortest lease.
     pub fn is_out_of_touch(&self, now: Instant) -> bool {
         now.millis_since(self.led) > limits::LEASE_FLOOR_MS
@@ -220,7 +230,8 @@ impl Leases {
                 Some(Owner::Conn(_)) => return false,
                 Some(Owner::Learner(link)) => learners.stopped_ms(|other, _| other == link),
                 Some(Owner::Member(server)) => learners.stopped_ms(|_, other| other == server),
-                None => None,
+                // Its client may have kept its connection to any member through the election.
+                None => learners.stopped_ms(|_, _| true),
             };
             let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
             stopped_ms.into_iter().chain((!is_claimed).then_some(past_ms)).any(|ms| ms <= timeout_ms)

@@ -16,13 +16,17 @@
 //!
 //! Source: ZK: ReadOnlyZooKeeperServer, QuorumPeer.run.
 
+pub mod barriers;
+pub mod election_hold;
 pub mod leases;
 pub mod sessions;
 mod shutdown;
 
 use bytes::Bytes;
+use election_hold::Doubt;
+use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{AuthIds, Instant, LinkId, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, SessionId, ShardId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::stamp::Stamp;
@@ -30,7 +34,7 @@ use sessions::disconnect;
 
 use super::Member;
 use super::events::Context;
-use super::learner::forwarding::Requester;
+use super::learner::forwarding::{Requester, Unanswered};
 use super::role::Role;
 use crate::replica::Ending;
 use crate::replica::core::OrderedBy;
@@ -39,19 +43,18 @@ use crate::replica::core::OrderedBy;
 const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
 
 impl Member {
-    /// Mail from a shard. While a planned epoch begins, every request that may need the leader waits, and so does
+    /// Mail from a shard. While clients are held, every request that may need the leader waits, and so does
     /// whatever must keep its order behind such a request.
     pub(super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
         match mail {
-            ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }
-                if self.epoch_change.holds_clients() =>
-            {
-                self.epoch_change.hold(mail);
+            ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. } if self.holds_clients() => {
+                if self.election_hold.is_on() { self.election_hold.hold(mail) } else { self.epoch_change.hold(mail) }
             }
             ToReplica::Submit(submit) => self.on_submit(submit, cx),
             ToReplica::Connect(connect) => self.on_connect(connect, cx),
             ToReplica::Gone { origin, session } => self.clients.on_gone(session, origin, &self.role, cx.core),
             ToReplica::Heard { shard, sessions, through } => self.on_touches(shard, sessions, through, cx),
+            ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, cx),
             ToReplica::TurnedAway(count) => self.diagnostics.on_turned_away(count),
             ToReplica::Slow(requests) => {
                 let ordered_by = if self.leads() { OrderedBy::ThisServer } else { OrderedBy::Leader };
@@ -66,6 +69,12 @@ impl Member {
                 self.answer_survey(gathered, cx);
             }
         }
+    }
+
+    /// Whether clients wait for a planned epoch, or for an election.
+    #[inline]
+    pub(super) fn holds_clients(&self) -> bool {
+        self.epoch_change.holds_clients() || self.election_hold.is_on()
     }
 
     /// A handshake. The shard has checked the password of a session that claims to exist.
@@ -108,6 +117,11 @@ impl Member {
             }
             (true, SessionId::NONE) => cx.core.connect(&connect, cx.now),
             (true, _) if cx.core.sessions.renew(session, cx.core.expiry_clock.now(), timeout_ms) => {
+                // Unless it was here before, another member may still have a connection of it.
+                if cx.core.client_of(session).is_none() || self.election_hold.doubts(session) {
+                    cx.core.log_move(session, cx.now);
+                }
+                self.election_hold.forget(session);
                 cx.core.grant(&connect)
             }
             // The session's end may not be committed yet. Or another leader has opened it.
@@ -135,7 +149,7 @@ impl Member {
 
     pub(super) fn expire_sessions(&mut self, cx: &mut Context<'_>) {
         // Clients that wait for a new epoch may have reconnected meanwhile.
-        if cx.core.failed || self.epoch_change.holds_clients() {
+        if cx.core.failed || self.holds_clients() {
             return;
         }
         self.clients.expire_local_sessions(&self.role, cx);
@@ -177,6 +191,8 @@ impl Member {
     /// Closes every client's connection. A request that is logged may still be committed.
     pub(super) fn disconnect_all(&mut self, cx: &mut Context<'_>) {
         self.epoch_change.abandon();
+        self.election_hold.abandon(cx.core);
+        self.barriers.clear();
         self.forwarding.clear();
         cx.core.waiting.forget_answers();
         // A stalled shard may not know of this yet, and submit an old request of such a connection later.
@@ -236,5 +252,88 @@ impl Member {
         let (leader, service) = (self.voting.leader(), self.service());
         self.leases.on_granted(self.role.following(), leader, service, &self.settings, cx);
         self.ask_for_writer_notes(cx);
+        let following = self.role.following();
+        let has_keeper_writes = following.learner.terms().is_some_and(|terms| terms.has_keeper_writes);
+        if !std::mem::replace(&mut following.has_lease, true) {
+            self.barriers.ask_again(&mut self.role, &mut self.forwarding, cx);
+        }
+        self.set_keeper_writes(has_keeper_writes, cx);
+    }
+}
+
+// Clients that stay through an election; see `election_hold.rs`.
+impl Member {
+    /// The leader is gone, and this server's role is about to end. Its clients wait, if they can.
+    pub(super) fn begin_election_hold(&mut self, cx: &mut Context<'_>) {
+        let Role::Following(following) = &self.role else { return };
+        if !following.is_live() || self.epoch_change.holds_clients() {
+            return;
+        }
+        cx.core.sessions.forget_remote_owners();
+        // A master keeps the sessions of a lost observer alive, but only those that it has seen come.
+        let has_master = self.settings.observer && self.settings.observer_master_port.is_some();
+        if following.are_moves_logged() && !has_master && !self.clients.is_shutting_down() {
+            // Invariant 38.
+            let latest = self.leases.led().plus_ms(self.settings.sync_ms());
+            self.election_hold.begin(following.epoch(), latest, cx.now.mono);
+            self.forwarding.forget_observers();
+        }
+    }
+
+    pub(super) fn tick_election_hold(&mut self, cx: &mut Context<'_>) {
+        if self.election_hold.is_overdue(cx.now.mono) {
+            self.give_up_election_hold("no leader is found in time", cx);
+        }
+    }
+
+    pub(super) fn give_up_election_hold(&mut self, why: &str, cx: &mut Context<'_>) {
+        if self.election_hold.is_on() {
+            tracing::warn!(code = "RK3105", why, "clients have waited for a leader in vain, and are hung up on");
+            self.disconnect_all(cx);
+        }
+    }
+
+    /// `epoch` begins, and the shards are about to get the end of the last one.
+    pub(super) fn check_election_hold(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        if !self.election_hold.leads_to(epoch) {
+            return self.give_up_election_hold("the epoch that begins is not the next one", cx);
+        }
+        cx.core.waiting.insert_answers(self.forwarding.take_overtaken_syncs(), cx.core.last_released);
+    }
+
+    /// The epoch has begun, and clients are served. What its history has not answered is asked again, in its order.
+    pub(super) fn end_election_hold(&mut self, cx: &mut Context<'_>) {
+        if !self.election_hold.is_on() {
+            return;
+        }
+        let held = self.election_hold.finish(cx.now.mono);
+        cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
+        self.election_hold.disconnect_doubtful(Doubt::Unknown, cx);
+        self.forwarding.drop_orphans(&self.clients, cx);
+        if let Role::Following(following) = &mut self.role {
+            // The lease counts on the leader's knowing of the touches that came while there was none.
+            let sessions = &cx.core.sessions;
+            let here = sessions.iter().filter(|(session, _)| cx.core.client_of(*session).is_some());
+            following.touch(here.filter_map(|(session, _)| Some((session, sessions.live_timeout_ms(session)?))));
+            self.forwarding.resend(&mut following.learner, cx);
+        } else {
+            for request in self.forwarding.take_unanswered() {
+                self.order_unanswered(request, cx);
+            }
+            self.barriers.ask_again(&mut self.role, &mut self.forwarding, cx);
+        }
+        for mail in held {
+            self.route_mail(mail, cx);
+        }
+    }
+
+    /// This server leads now, and orders a request that it has sent to the last leader.
+    fn order_unanswered(&mut self, request: Unanswered, cx: &mut Context<'_>) {
+        match request {
+            Unanswered::Write(submit) => self.on_submit(submit, cx),
+            Unanswered::Sync(answer) => self.answer_when_confirmed(answer.to, answer.kind, cx),
+            Unanswered::Handshake(connect) => self.on_connect(connect, cx),
+            Unanswered::Upgrade { session, timeout_ms } => self.clients.order_upgrade(session, timeout_ms, cx),
+        }
     }
 }

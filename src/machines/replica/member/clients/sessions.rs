@@ -7,8 +7,8 @@
 //! that order, and until the createSession is back the session is neither local nor global: what its client sends is
 //! forwarded too, and a client that reconnects meanwhile waits.
 //!
-//! Local sessions end with the server's role, as in Apache: another member would not know them, and this one may be
-//! read-only next.
+//! Local sessions end when the server disconnects its clients, as in Apache: another member would not know them, and
+//! this one may be read-only next.
 //!
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 
@@ -16,6 +16,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit, ToShard};
 use ringkeeper_state::session::{LocalSessions, Owner};
 use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
@@ -47,6 +48,12 @@ impl Clients {
 
     pub fn local(&self) -> &LocalSessions {
         &self.local
+    }
+
+    /// The connection of this server that has the session, be that a global or a local one.
+    #[inline]
+    pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
+        core.client_of(session).or_else(|| self.local.owner(session))
     }
 
     /// Tells the shards, which close their connections. Local sessions end.
@@ -180,12 +187,18 @@ impl Clients {
             tracing::info!(%session, left_out, "a local session becomes global");
         }
         if role.orders() {
-            core.sessions.open(session, timeout_ms, core.expiry_clock.now());
-            self.finish_upgrade(session, core);
-            let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), now);
-            return core.waiting.push(Entry { zxid, changes, answer: None });
+            return self.order_upgrade(session, timeout_ms, cx);
         }
         forwarding.create_session(session, timeout_ms, None, role.learner(), cx);
+    }
+
+    /// On the leader: logs a session whose upgrade has begun.
+    pub fn order_upgrade(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+        let core = &mut *cx.core;
+        core.sessions.open(session, timeout_ms, core.expiry_clock.now());
+        self.finish_upgrade(session, core);
+        let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);
+        core.waiting.push(Entry { zxid, changes, answer: None });
     }
 
     /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
@@ -291,6 +304,11 @@ fn asks_for_ephemeral(submit: &Submit) -> bool {
         Ok(Request::Create(create)) => makes_ephemeral(&create),
         Ok(Request::Multi(ops)) => {
             ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
+        }
+        Err(_) if submit.op == OpCode::Multi => {
+            Write::decode_multi(Reader::new(&submit.body)).unwrap_or_default().iter().any(|op| {
+                matches!(op, Write::CreateIfNotExists(it) | Write::Plain(MultiOp::Create(it)) if makes_ephemeral(it))
+            })
         }
         _ => false,
     }

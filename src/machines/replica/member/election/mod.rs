@@ -129,7 +129,9 @@ impl Member {
             return; // A server with a role decides again when it learns of a better leader, and keeps its role.
         }
         self.voting.on_decided(leader, cx);
-        self.serve_clients(Service::Nobody, cx); // Read-only clients now look for a server that has a leader.
+        if !self.election_hold.is_on() {
+            self.serve_clients(Service::Nobody, cx); // Read-only clients now look for a server that has a leader.
+        }
         self.take_role(leader, LeaderChoice::Elected, cx);
     }
 
@@ -149,7 +151,7 @@ impl Member {
                 if following.learner.is_dialling() && following.connection.has_missed_a_probe() {
                     self.voting.on_leader_silent(cx);
                 }
-                self.leave_role("the server that was elected does not lead: it is in an election", cx);
+                self.lose_leader("the server that was elected does not lead: it is in an election", cx);
             }
             _ => {}
         }
@@ -215,6 +217,7 @@ impl Member {
     /// Shows clients the epoch's first zxid, as Apache's leader does, unless they have seen more of the epoch already.
     /// That zxid carries no transaction.
     pub(super) fn release_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        self.check_election_hold(epoch, cx);
         let (core, begin) = (&mut cx.core, epoch.begin());
         if begin > core.last_released {
             core.waiting.begin_epoch(begin);
@@ -241,9 +244,21 @@ impl Member {
 
     /// Gives the role up: its clients and links are closed, and the search for a leader begins.
     pub(super) fn leave_role(&mut self, why: &str, cx: &mut Context<'_>) {
-        if matches!(self.role, Role::Resting | Role::Looking) {
-            return;
+        if !matches!(self.role, Role::Resting | Role::Looking) {
+            self.election_hold.stop_waiting();
+            self.look_again(why, cx);
         }
+    }
+
+    /// As [`Member::leave_role`], where the cause is not in this server: its clients may wait for the next leader.
+    pub(super) fn lose_leader(&mut self, why: &str, cx: &mut Context<'_>) {
+        if !matches!(self.role, Role::Resting | Role::Looking) {
+            self.begin_election_hold(cx);
+            self.look_again(why, cx);
+        }
+    }
+
+    fn look_again(&mut self, why: &str, cx: &mut Context<'_>) {
         tracing::warn!(code = "RK3101", why, state = self.state_name(), "role ended; looking for a leader");
         if self.settings.observer {
             // Observers wait a random time, so that they do not disturb the voters' election all at once.
@@ -253,7 +268,9 @@ impl Member {
         self.voting.pause_after_dispute(cx.now.mono);
         self.diagnostics.on_role_lost(why, cx.now);
         self.end_role(cx);
-        self.disconnect_all(cx);
+        if !self.election_hold.is_on() {
+            self.disconnect_all(cx);
+        }
         cx.core.give_up_publishing(cx.out);
         self.look_when_at_rest(cx);
     }

@@ -31,6 +31,7 @@ use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::{Epoch, ServerId};
 
 use super::Member;
+use super::clients::election_hold::Doubt;
 use super::events::Context;
 use super::role::Role;
 use crate::replica::core::{Core, Restore};
@@ -92,12 +93,14 @@ impl Member {
     /// The leader says that nothing more comes in this epoch, and that `next` begins.
     pub(super) fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
         let is_unprepared = successor == Some(self.settings.me) && !self.forwarding.is_idle();
-        if is_unprepared || !self.epoch_change.holds_clients() && self.service() != Service::Everybody {
+        let serves = self.service() == Service::Everybody && !self.election_hold.is_on();
+        if is_unprepared || !self.epoch_change.holds_clients() && !serves {
             self.voting.appoint(successor);
             return self.leave_role("the leader begins a new epoch", cx);
         }
         tracing::info!(epoch = next.0, "the leader begins a new epoch");
         self.epoch_change.hold_clients(cx.now.mono);
+        self.election_hold.on_announced(self.role.following().are_moves_logged());
         self.forwarding.forget_observers(); // The observers will send their requests again, too.
         self.restart_role(next, successor, cx);
     }
@@ -127,8 +130,14 @@ impl Member {
     fn resume_clients(&mut self, cx: &mut Context<'_>) {
         let is_new_epoch = self.epoch_change.announced().is_some();
         let held = self.epoch_change.finish(cx.now.mono);
-        if is_new_epoch && let Role::Following(following) = &mut self.role {
-            self.forwarding.resend(&mut following.learner, cx);
+        if is_new_epoch {
+            // A leader that has died while it announced the epoch may not have told its successor of the homes.
+            self.election_hold.disconnect_doubtful(Doubt::Moved, cx);
+            self.forwarding.drop_orphans(&self.clients, cx);
+            match &mut self.role {
+                Role::Following(following) => self.forwarding.resend(&mut following.learner, cx),
+                role => self.barriers.ask_again(role, &mut self.forwarding, cx),
+            }
         }
         for mail in held {
             self.route_mail(mail, cx);

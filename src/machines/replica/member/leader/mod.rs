@@ -41,6 +41,7 @@ impl Member {
         let (views, limits) = (self.views(), settings.learner_limits());
         let mut leader = cx.steps.leader(|out| Leader::new(elected, views, limits, cx.now.mono, out));
         leader.set_after_mixed(!self.leases.are_known_to_all());
+        leader.set_keeper_voters(self.keeper_writes.voters());
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
@@ -66,7 +67,7 @@ impl Member {
             LeaderEffect::Confirmed => cx.core.waiting.confirm(),
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
             LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
-            LeaderEffect::Abdicate { why } => self.leave_role(&why, cx),
+            LeaderEffect::Abdicate { why } => self.lose_leader(&why, cx),
         }
     }
 
@@ -95,7 +96,12 @@ impl Member {
         cx.steps.leader(|out| leader.start_ping_round(cx.now.mono, out));
         self.leases.renew_as_leader(&self.role, self.service(), cx);
         let serves = self.settings.leader_serves || self.settings.view.voters().count() == 1;
+        if !serves {
+            self.give_up_election_hold("this server leads, and leaderServes is off", cx);
+        }
+        self.tick_keeper(cx);
         self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, cx);
+        self.end_election_hold(cx);
     }
 
     /// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still
@@ -115,13 +121,14 @@ impl Member {
         let valid = core.sessions.renew(session, core.expiry_clock.now(), timeout_ms);
         if valid {
             core.give_session(session, Owner::Learner(link));
+            core.log_move(session, cx.now);
         }
         // Requests that the session sent through its former member are ordered before the move is confirmed.
         self.send_proposals(cx);
         let (leader, answer) = (self.role.leader(), Revalidated { session, valid }.packet());
         // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
         cx.steps.leader(|out| match valid {
-            true => leader.answer_in_order(link, &answer, out),
+            true => leader.answer_when_committed(link, &answer, out),
             false => leader.confirm(link, &answer, out),
         });
     }

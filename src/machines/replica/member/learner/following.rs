@@ -28,6 +28,8 @@ pub struct Following {
     pub connection: LeaderConnection,
     pub sync: Synchronization,
     pub lease_requests: LeaseRequests,
+    /// A request for a lease has been answered, which shows what kind the leader is of.
+    pub has_lease: bool,
     /// `None` until this server is up to date, and if it serves no observers.
     master: Option<Box<ObserverMaster>>,
     /// The last zxid that the leader has said is committed.
@@ -52,6 +54,7 @@ impl Following {
             connection,
             sync: Synchronization::default(),
             lease_requests: LeaseRequests::default(),
+            has_lease: false,
             master: None,
             committed: Zxid::ZERO,
             is_live: false,
@@ -75,6 +78,11 @@ impl Following {
     /// The leader, or an observer's master.
     pub fn leader(&self) -> ServerId {
         self.learner.leader()
+    }
+
+    /// Whether the leader has shown that it logs the moves of sessions.
+    pub fn are_moves_logged(&self) -> bool {
+        self.learner.terms().is_some_and(|terms| terms.logs_moves)
     }
 
     /// Whether UPTODATE has come.

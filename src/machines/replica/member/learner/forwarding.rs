@@ -8,7 +8,8 @@
 //! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
 //! order, and those of another member's connection come before the leader confirms the session's move to this one.
 //!
-//! Each request is kept until it is answered, so that it can be sent again in a planned epoch (`epoch_change/`).
+//! Each request is kept until it is answered, so that it can be sent again in the next epoch (`epoch_change/`,
+//! `clients/election_hold.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
 use ringkeeper_state::session::Owner;
 use ringkeeper_state::tree::acl::SUPER;
-use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
@@ -24,6 +25,7 @@ use ringkeeper_zab::{Learner, LearnerEffect};
 
 use super::following::Following;
 use crate::replica::core::Core;
+use crate::replica::member::clients::sessions::Clients;
 use crate::replica::member::epoch_change::homes::reclaim_session;
 use crate::replica::member::events::Context;
 
@@ -32,6 +34,8 @@ use crate::replica::member::events::Context;
 pub struct Forwarding {
     writes: BTreeMap<SessionId, VecDeque<InFlight<PendingWrite>>>,
     syncs: VecDeque<InFlight<PendingSync>>,
+    /// The syncs up to this place were followed by a write that has this zxid, oldest first. Empty without syncs.
+    overtaken: VecDeque<(u64, Zxid)>,
     revalidations: BTreeMap<SessionId, VecDeque<InFlight<PendingRevalidation>>>,
     sent_count: u64,
     /// Handshakes for sessions that are on their way into the log.
@@ -94,10 +98,27 @@ pub enum PendingSync {
     Observer(LinkId),
 }
 
+impl PendingSync {
+    fn into_answer(self) -> Option<Answer> {
+        let PendingSync::Client { origin, xid, body, .. } = self else { return None };
+        Some(Answer { to: origin, kind: AnswerKind::Reply { xid, error: None, body } })
+    }
+}
+
 #[derive(Debug)]
 struct PendingRevalidation {
     requester: Requester,
     timeout_ms: i32,
+    /// The moves of the session that have been logged since.
+    move_count: u32,
+}
+
+/// A request that the last leader has left unanswered, for this server to order.
+pub enum Unanswered {
+    Write(Submit),
+    Sync(Answer),
+    Handshake(Connect),
+    Upgrade { session: SessionId, timeout_ms: i32 },
 }
 
 /// The one who waits for an answer of the leader.
@@ -145,7 +166,7 @@ impl Forwarding {
         learner: &mut Learner,
         cx: &mut Context<'_>,
     ) {
-        let pending = PendingRevalidation { requester, timeout_ms };
+        let pending = PendingRevalidation { requester, timeout_ms, move_count: 0 };
         let sent = self.send(LeaderRequest::Revalidate(session, timeout_ms), pending, learner, cx);
         self.revalidations.entry(session).or_default().push_back(sent);
     }
@@ -211,12 +232,79 @@ impl Forwarding {
     }
 
     /// A new epoch has begun: all that the last one has left unanswered is sent again, in its old order.
-    pub fn resend(&self, learner: &mut Learner, cx: &mut Context<'_>) {
+    pub fn resend(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
+        self.revalidations.values_mut().flatten().for_each(|sent| sent.pending.move_count = 0);
         let writes = self.writes.values().flatten().map(|sent| (sent.place, &sent.request));
         let syncs = self.syncs.iter().map(|sent| (sent.place, &sent.request));
         let revalidations = self.revalidations.values().flatten().map(|sent| (sent.place, &sent.request));
         let all: BTreeMap<u64, &LeaderRequest> = writes.chain(syncs).chain(revalidations).collect();
         cx.steps.learner(|out| all.into_values().for_each(|request| request.send(learner, out)));
+    }
+}
+
+// Into the next epoch.
+impl Forwarding {
+    /// Takes the syncs behind which a write has been ordered, each with that write's zxid. Their answers are due right
+    /// before that write: all that was committed when they were sent comes before it.
+    pub fn take_overtaken_syncs(&mut self) -> Vec<(Zxid, Answer)> {
+        let mut answers = Vec::new();
+        for (place, zxid) in std::mem::take(&mut self.overtaken) {
+            while let Some(sent) = self.syncs.pop_front_if(|sent| sent.place <= place) {
+                answers.extend(sent.pending.into_answer().map(|answer| (zxid, answer)));
+            }
+        }
+        answers
+    }
+
+    /// Forgets the requests of connections that have lost their sessions, and closes those. A new leader would not know
+    /// that they come too late. Read barriers go, too: they are asked for anew.
+    pub fn drop_orphans(&mut self, clients: &Clients, cx: &mut Context<'_>) {
+        let mut orphans = Vec::new();
+        let mut stays = |session, origin| {
+            let stays = clients.connection_of(session, cx.core) == Some(origin);
+            orphans.extend((!stays && origin != Origin::barrier(origin.shard)).then_some(origin));
+            stays
+        };
+        self.writes.retain(|session, sent| {
+            sent.retain(|it| {
+                it.pending.op == OpCode::CreateSession || it.pending.client.is_none_or(|to| stays(*session, to))
+            });
+            !sent.is_empty()
+        });
+        self.syncs.retain(|sent| match sent.pending {
+            PendingSync::Client { session, origin, .. } => stays(session, origin),
+            PendingSync::Observer(_) => false,
+        });
+        self.overtaken.clear();
+        orphans.dedup();
+        orphans.into_iter().for_each(|origin| cx.core.answer_now(origin, AnswerKind::Hangup, cx.out));
+    }
+
+    /// This server leads now: takes all that is unanswered, in its old order.
+    pub fn take_unanswered(&mut self) -> Vec<Unanswered> {
+        let Forwarding { writes, syncs, revalidations, held, .. } = std::mem::take(self);
+        let handshake = |origin, session, timeout_ms| {
+            Unanswered::Handshake(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })
+        };
+        let mut all = BTreeMap::new();
+        for InFlight { place, request, pending } in writes.into_values().flatten() {
+            let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = request else { continue };
+            let PendingWrite { client, xid, op, timeout_ms, .. } = pending;
+            let request = match (client, op) {
+                (None, _) => Unanswered::Upgrade { session, timeout_ms },
+                (Some(origin), OpCode::CreateSession) => handshake(origin, SessionId::NONE, timeout_ms),
+                (Some(origin), _) => Unanswered::Write(Submit { origin, session, xid, op, body, ids }),
+            };
+            all.insert(place, request);
+        }
+        all.extend(syncs.into_iter().filter_map(|it| Some((it.place, Unanswered::Sync(it.pending.into_answer()?)))));
+        for (session, sent) in revalidations {
+            all.extend(sent.into_iter().filter_map(|InFlight { place, pending, .. }| match pending.requester {
+                Requester::Client(origin) => Some((place, handshake(origin, session, pending.timeout_ms))),
+                Requester::Observer(_) => None,
+            }));
+        }
+        all.into_values().chain(held.into_values().flatten().map(Unanswered::Handshake)).collect()
     }
 }
 
@@ -230,7 +318,7 @@ impl Forwarding {
         changes: &mut Changes,
         core: &mut Core,
     ) -> Option<Answer> {
-        let sent = self.take_write(header.session, header.cxid).map(|sent| (sent.request, sent.pending));
+        let sent = self.take_write(header).map(|sent| (sent.request, sent.pending));
         let ids = sent.as_ref().and_then(|(asked, _)| asked.ids());
         core.writers.on_proposed(header.session, header.zxid, ids, &core.settings.rules.auth);
         let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
@@ -270,18 +358,40 @@ impl Forwarding {
     }
 
     /// The request that this transaction comes from, if this server has forwarded it.
-    fn take_write(&mut self, session: SessionId, cxid: Xid) -> Option<InFlight<PendingWrite>> {
-        let waiting = self.writes.get_mut(&session)?;
-        let sent = waiting.pop_front_if(|sent| sent.pending.xid == cxid)?;
+    fn take_write(&mut self, header: &TxnHeader) -> Option<InFlight<PendingWrite>> {
+        let waiting = self.writes.get_mut(&header.session)?;
+        let sent = waiting.pop_front_if(|sent| sent.pending.xid == header.cxid)?;
         if waiting.is_empty() {
-            self.writes.remove(&session);
+            self.writes.remove(&header.session);
+        }
+        if !self.syncs.is_empty() {
+            self.note_overtaken(sent.place, header.zxid);
         }
         Some(sent)
     }
 
+    fn note_overtaken(&mut self, write: u64, zxid: Zxid) {
+        let Some(last) = self.syncs.partition_point(|sent| sent.place < write).checked_sub(1) else { return };
+        let place = self.syncs[last].place;
+        if self.overtaken.back().is_none_or(|(noted, _)| *noted < place) {
+            self.overtaken.push_back((place, zxid));
+        }
+    }
+
+    /// The leader has logged a move of this session.
+    pub fn on_moved(&mut self, session: SessionId) {
+        for sent in self.revalidations.get_mut(&session).into_iter().flatten() {
+            sent.pending.move_count = sent.pending.move_count.saturating_add(1);
+        }
+    }
+
     /// The leader has answered the oldest `sync`.
     pub fn on_synced(&mut self, following: &mut Following, cx: &mut Context<'_>) {
-        match self.syncs.pop_front().map(|sent| sent.pending) {
+        let sent = self.syncs.pop_front();
+        while self.overtaken.pop_front_if(|(place, _)| sent.as_ref().is_none_or(|sent| *place <= sent.place)).is_some()
+        {
+        }
+        match sent.map(|sent| sent.pending) {
             Some(PendingSync::Client { origin, xid, body, .. }) => {
                 cx.core.answer_now(origin, AnswerKind::Reply { xid, error: None, body }, cx.out);
             }
@@ -290,18 +400,24 @@ impl Forwarding {
         }
     }
 
-    /// The leader has said whether a session is alive.
-    pub fn on_revalidated(&mut self, answer: Revalidated, following: &mut Following, cx: &mut Context<'_>) {
+    /// The leader has said whether a session is alive. If a connection here gets it, returns how many moves of the
+    /// session were logged while it waited.
+    pub fn on_revalidated(
+        &mut self,
+        answer: Revalidated,
+        following: &mut Following,
+        cx: &mut Context<'_>,
+    ) -> Option<u32> {
         let Revalidated { session, valid } = answer;
-        let Some(PendingRevalidation { requester, timeout_ms }) = self.take_revalidation(session) else {
-            return; // The observer that asked is gone.
-        };
+        // The observer that asked may be gone.
+        let PendingRevalidation { requester, timeout_ms, move_count } = self.take_revalidation(session)?;
         let core = &mut *cx.core;
         match (requester, valid, core.sessions.contains(session)) {
             (Requester::Client(origin), true, true) => {
                 core.give_session(session, Owner::Conn(origin));
                 core.sessions.touch(session, core.expiry_clock.now(), timeout_ms);
                 core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+                return Some(move_count);
             }
             // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
             (Requester::Client(origin), false, false) => core.answer(origin, AnswerKind::Refused),
@@ -317,6 +433,7 @@ impl Forwarding {
                 cx.steps.master(|out| following.master().learners_mut().revalidated(link, &answer, out));
             }
         }
+        None
     }
 
     fn take_revalidation(&mut self, session: SessionId) -> Option<PendingRevalidation> {

@@ -108,14 +108,18 @@ impl Member {
             LearnerEffect::Announced { epoch, successor } => self.on_announced(Epoch(epoch), successor, cx),
             LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
             LearnerEffect::Revalidated { session, valid } => {
-                self.forwarding.on_revalidated(Revalidated { session, valid }, self.role.following(), cx);
+                let following = self.role.following();
+                if let Some(move_count) = self.forwarding.on_revalidated(Revalidated { session, valid }, following, cx)
+                {
+                    self.election_hold.on_granted(session, move_count);
+                }
             }
             LearnerEffect::Synced => self.forwarding.on_synced(self.role.following(), cx),
             LearnerEffect::Leave { why, is_silent } => {
                 if is_silent {
                     self.voting.on_leader_silent(cx);
                 }
-                self.leave_role(&why, cx);
+                self.lose_leader(&why, cx);
             }
         }
     }
@@ -142,6 +146,7 @@ impl Member {
         self.check_announced(epoch, cx);
         self.serve_clients(Service::Everybody, cx);
         self.role.following().serve_observers(self.voting.credentials.identity(), &self.settings, cx);
+        self.end_election_hold(cx);
         self.request_lease(None, cx);
     }
 
@@ -170,7 +175,7 @@ impl Member {
                 if server == self.voting.leader() {
                     self.voting.on_leader_silent(cx);
                 }
-                self.leave_role("the leader does not answer", cx);
+                self.lose_leader("the leader does not answer", cx);
             }
         }
     }
@@ -181,9 +186,9 @@ impl Member {
         // A server closes without a word while it has not taken its own new role.
         let was_early = following.connection.is_appointed() && !following.knows_epoch();
         if !following.learner.is_dialling() && !was_early {
-            self.leave_role("the connection to the leader is gone", cx);
+            self.lose_leader("the connection to the leader is gone", cx);
         } else if !following.connection.on_dial_failed(cx.now.mono, self.settings.timeouts.leader_connect_delay_ms) {
-            self.leave_role("the leader cannot be connected to", cx);
+            self.lose_leader("the leader cannot be connected to", cx);
         }
     }
 }
@@ -261,6 +266,7 @@ impl Member {
         if self.epoch_change.holds_clients() {
             self.disconnect_all(cx); // The new epoch comes with another history: clients must not see that.
         }
+        self.give_up_election_hold("this server's history is replaced", cx);
         self.forget_history(cx);
     }
 

@@ -1,0 +1,75 @@
+//! The replica's part of linearizable reads (`shard/barrier.rs`): a shard's barrier is answered behind everything that
+//! was committed anywhere before it was asked for.
+//!
+//! That is a `sync` where the leader has a quorum confirm it. Apache's leader answers a `sync` even when it has been
+//! replaced, so under that one a barrier is a write that fails: its transaction needs a quorum.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ringkeeper_state::mail::{AnswerKind, Body, Submit};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::Forwarded;
+
+use crate::replica::member::events::Context;
+use crate::replica::member::learner::forwarding::{Forwarding, PendingSync, PendingWrite};
+use crate::replica::member::role::Role;
+
+/// The path "/" as a record, and the version -1 behind it. Nobody may delete the root.
+const ROOT: &[u8] = b"\0\0\0\x01/\xff\xff\xff\xff";
+
+#[derive(Default)]
+pub struct Barriers {
+    /// The number of each shard's newest barrier. A shard ignores an answer that it has had already.
+    newest: BTreeMap<ShardId, Xid>,
+    /// An id for the failing writes, which no session has.
+    nobody: Option<SessionId>,
+    /// A sabotage of the simulator.
+    pub asks_nobody: bool,
+}
+
+impl Barriers {
+    pub fn on_asked(&mut self, submit: &Submit, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+        self.newest.insert(submit.origin.shard, submit.xid);
+        self.ask(submit.origin, submit.xid, role, forwarding, cx);
+    }
+
+    /// It has shown who leads a new epoch. Barriers of the last one, and those that have come since, are asked for.
+    pub fn ask_again(&mut self, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+        for (shard, xid) in self.newest.clone() {
+            self.ask(Origin::barrier(shard), xid, role, forwarding, cx);
+        }
+    }
+
+    /// All clients are disconnected.
+    pub fn clear(&mut self) {
+        self.newest.clear();
+    }
+
+    fn ask(&mut self, origin: Origin, xid: Xid, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+        let reply = AnswerKind::Reply { xid, error: None, body: Body::None };
+        let request = |session, op: OpCode| Forwarded { session, cxid: xid, op: op.code(), body: Bytes::from(ROOT) };
+        match role {
+            _ if self.asks_nobody => cx.core.answer_now(origin, reply, cx.out),
+            Role::Leading(leader) if leader.is_established() => {
+                let entry = cx.core.answer_entry(origin, reply);
+                cx.core.waiting.push_unconfirmed(entry);
+                cx.steps.leader(|out| leader.sync_own(out));
+            }
+            Role::Following(following) if following.has_lease => {
+                let confirms_syncs = following.are_moves_logged();
+                let (learner, ids) = (&mut following.learner, AuthIds::default());
+                if confirms_syncs {
+                    let pending = PendingSync::Client { session: SessionId::NONE, origin, xid, body: Body::None };
+                    return forwarding.sync(request(SessionId::NONE, OpCode::Sync), ids, pending, learner, cx);
+                }
+                let session = *self.nobody.get_or_insert_with(|| cx.core.new_session_id());
+                let refusal = Some(ErrorCode::BadArguments);
+                let pending = PendingWrite { client: Some(origin), xid, op: OpCode::Sync, timeout_ms: 0, refusal };
+                forwarding.write(request(session, OpCode::Delete), ids, pending, learner, cx);
+            }
+            _ => {}
+        }
+    }
+}

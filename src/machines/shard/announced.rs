@@ -1,0 +1,83 @@
+//! The znodes below `/keeper`, and Keeper's four-letter words. Both tell what works in this ensemble at this moment.
+//!
+//! A real znode of the same path takes precedence. `/keeper` itself can be listed, but does not exist: a program that
+//! makes its own directory of that name is not misled.
+
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_wire::base::{ConnId, Now, Stat};
+use ringkeeper_wire::codec::extension::announced;
+
+use super::conn::Phase;
+use super::{Effects, Shard};
+use crate::admin::{KEEPER_API_VERSION, KeeperWord, Word, keeper_flags};
+
+/// The phase of a caller whose word the replica answers. `ruok` itself never waits.
+pub const AWAITS_KEEPER_WORD: Phase = Phase::Asking(Word::Ruok);
+
+/// ClickHouse takes no smaller limit but 0, which is none.
+const REQUEST_BYTES_MIN: usize = 1024;
+
+#[derive(Clone, Copy)]
+pub struct Announcements {
+    pub has_keeper_writes: bool,
+    pub frame_bytes_max: usize,
+}
+
+impl Announcements {
+    /// The data and the stat of an announced znode.
+    pub fn get(self, path: &str) -> Option<(Vec<u8>, Stat)> {
+        let data = match path {
+            announced::API_VERSION => KEEPER_API_VERSION.into(),
+            announced::FEATURE_FLAGS => {
+                let flags = keeper_flags(self.has_keeper_writes);
+                flags.iter().fold(0, |bits, (_, is_on)| bits << 1 | u16::from(*is_on)).to_be_bytes().into()
+            }
+            announced::MAX_REQUEST_SIZE if self.frame_bytes_max < REQUEST_BYTES_MIN => "0".into(),
+            announced::MAX_REQUEST_SIZE => self.frame_bytes_max.to_string().into(),
+            announced::FEATURES => format!("{}\n{}\n", announced::CHILDREN_PAGES, announced::LINEARIZABLE).into_bytes(),
+            _ => return None,
+        };
+        let stat = Stat { data_length: data.len() as i32, ..Stat::default() };
+        Some((data, stat))
+    }
+
+    /// The paths of the children, if `path` is an announced znode or their parent.
+    pub fn children(path: &str) -> Option<&'static [&'static str]> {
+        match path {
+            announced::PARENT => Some(&announced::ALL),
+            path => announced::ALL.contains(&path).then_some(&[]),
+        }
+    }
+}
+
+impl Shard {
+    pub(super) fn announcements(&self) -> Announcements {
+        let has_keeper_writes = self.has_keeper_writes || self.settings.serves_from_start;
+        Announcements { has_keeper_writes, frame_bytes_max: self.settings.frame_bytes_max }
+    }
+
+    pub(super) fn on_keeper_word(
+        &mut self,
+        conn: ConnId,
+        bytes: [u8; 4],
+        word: KeeperWord,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.stats.received += 1;
+        let text = match word {
+            _ if !self.settings.words.allows_keepers(word) => {
+                format!("{} is not executed because it is not in the whitelist.\n", String::from_utf8_lossy(&bytes))
+            }
+            KeeperWord::Apiv => KEEPER_API_VERSION.to_owned(),
+            KeeperWord::Ftfl => keeper_flags(self.announcements().has_keeper_writes)
+                .map(|(name, is_on)| format!("{name}\t{}\n", u8::from(is_on)))
+                .concat(),
+            KeeperWord::Lgif | KeeperWord::Csnp | KeeperWord::Rqld | KeeperWord::Ydld => {
+                self.conns.get_mut(conn).into_iter().for_each(|c| c.phase = AWAITS_KEEPER_WORD);
+                return out.mail.push(ToReplica::KeeperWord { origin: self.origin(conn), word: bytes });
+            }
+        };
+        self.reply_to_words(&[conn], text, now, out);
+    }
+}

@@ -1,0 +1,156 @@
+//! Linearizable reads. Such a read sees every write that was committed anywhere before it arrived.
+//!
+//! It stays in its connection's input until a *barrier* that was asked for after its arrival has been answered. The
+//! answer comes in the committed stream, behind all those writes. Then the read is served like any other. A shard has one
+//! barrier under way at a time, for all connections that waited when it was asked for.
+//!
+//! A standalone server needs none: its shards have all that is committed.
+
+use bytes::Bytes;
+use ringkeeper_state::mail::metrics::Extra;
+use ringkeeper_state::mail::{AnswerKind, Service, Submit, ToReplica};
+use ringkeeper_wire::base::{AuthIds, ConnId, Now, Origin, SessionId, Xid};
+use ringkeeper_wire::codec::extension::Extension;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::RequestHeader;
+use ringkeeper_wire::codec::{Reader, frame};
+
+use super::{Effects, Shard};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reads {
+    Local,
+    /// The reads that begin in the first `cleared_bytes` of the input have had their barrier.
+    Linearizable {
+        cleared_bytes: u32,
+    },
+}
+
+/// Each waiting connection is listed with the length of its input when it began to wait.
+#[derive(Debug, Default)]
+pub struct Barriers {
+    /// The reads of all connections are linearizable.
+    are_for_all: bool,
+    number: i32,
+    /// Not empty while the barrier `number` is under way.
+    asked: Vec<(ConnId, u32)>,
+    next: Vec<(ConnId, u32)>,
+}
+
+impl Barriers {
+    #[inline]
+    pub fn is_due(&self) -> bool {
+        !self.next.is_empty() && self.asked.is_empty()
+    }
+
+    /// The connections are closed, and the replica may have dropped the request.
+    pub fn clear(&mut self) {
+        self.asked.clear();
+        self.next.clear();
+    }
+}
+
+/// Whether the answer to this frame shows the tree without the leader's having a say.
+fn is_read(payload: &[u8]) -> bool {
+    let Ok(RequestHeader { op, .. }) = RequestHeader::decode(&mut Reader::new(payload)) else { return false };
+    match OpCode::from_i32(op) {
+        Some(OpCode::Ping | OpCode::Auth | OpCode::Sasl | OpCode::WhoAmI) => false,
+        Some(op) => !op.goes_to_replica(),
+        None => Extension::from_i32(op).is_some_and(|extension| !extension.is_write()),
+    }
+}
+
+impl Shard {
+    /// Whether the reads of all later connections are linearizable (`ringkeeper.linearizableReads`).
+    #[doc(hidden)]
+    pub fn linearize_reads(&mut self, are_for_all: bool) {
+        self.barriers.are_for_all = are_for_all;
+    }
+
+    /// The reads of a new connection.
+    pub(super) fn usual_reads(&self) -> Reads {
+        match self.barriers.are_for_all && !self.settings.serves_from_start {
+            true => Reads::Linearizable { cleared_bytes: 0 },
+            false => Reads::Local,
+        }
+    }
+
+    /// The client asks for it. That ends the visit: the requests behind it must take the other way.
+    pub(super) fn make_linearizable(&mut self, conn: ConnId) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        if c.reads == Reads::Local && !self.settings.serves_from_start {
+            c.reads = Reads::Linearizable { cleared_bytes: 0 };
+            self.defer(conn);
+        }
+    }
+
+    /// As `take_requests`, up to the first read that has not had its barrier.
+    pub(super) fn take_linearizable(
+        &mut self,
+        conn: ConnId,
+        bytes: &[u8],
+        cleared_bytes: u32,
+        now: Now,
+        out: &mut Effects,
+    ) -> usize {
+        let first_read = self.first_read(bytes, cleared_bytes as usize);
+        if cleared_bytes > 0 {
+            self.prefetch(bytes);
+        }
+        let used = self.take_requests(conn, &bytes[..first_read.unwrap_or(bytes.len())], now, out);
+        let must_wait = first_read == Some(used) && self.conns.get(conn).is_some_and(|c| self.may_take(c));
+        if must_wait && self.service != Service::Everybody {
+            // A read-only server has no quorum to ask.
+            self.turn_away(conn, out);
+        } else if let Some(c) = self.conns.get_mut(conn) {
+            c.reads = Reads::Linearizable { cleared_bytes: cleared_bytes.saturating_sub(used as u32) };
+            if must_wait {
+                c.is_stalled = true;
+                self.barriers.next.push((conn, (bytes.len() - used) as u32));
+            }
+        }
+        used
+    }
+
+    /// Where the first whole read behind `from` begins.
+    fn first_read(&self, bytes: &[u8], from: usize) -> Option<usize> {
+        let mut at = 0;
+        while from < bytes.len() {
+            let (payload, used) = frame::cut(&bytes[at..], self.settings.frame_bytes_max).ok()??;
+            if at >= from && is_read(payload) {
+                return Some(at);
+            }
+            at += used;
+        }
+        None
+    }
+
+    /// At the end of a turn, so that all reads of that turn share the barrier.
+    pub(super) fn ask_for_barrier(&mut self, out: &mut Effects) {
+        let barriers = &mut self.barriers;
+        std::mem::swap(&mut barriers.asked, &mut barriers.next);
+        barriers.number = barriers.number % i32::MAX + 1;
+        self.metrics.count_extra(Extra::ReadBarriers);
+        out.mail.push(ToReplica::Submit(Submit {
+            origin: Origin::barrier(self.settings.shard),
+            session: SessionId::NONE,
+            xid: Xid(barriers.number),
+            op: OpCode::Sync,
+            body: Bytes::new(),
+            ids: AuthIds::default(),
+        }));
+    }
+
+    pub(super) fn on_barrier(&mut self, answer: &AnswerKind, now: Now, out: &mut Effects) {
+        if !matches!(answer, AnswerKind::Reply { xid, .. } if xid.0 == self.barriers.number) {
+            return;
+        }
+        for (conn, cleared_bytes) in std::mem::take(&mut self.barriers.asked) {
+            let Some(c) = self.conns.get_mut(conn) else { continue };
+            (c.reads, c.is_stalled) = (Reads::Linearizable { cleared_bytes }, false);
+            self.budget.begin_visit();
+            self.resume_input(conn, now, out);
+            self.end_visit(conn);
+        }
+    }
+}

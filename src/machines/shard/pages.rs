@@ -1,0 +1,141 @@
+//! Children in pages, in the order of their names' bytes. Each page shows one moment, and begins behind a name. So a
+//! child that is there from the first page to the last is listed exactly once, whatever else comes and goes.
+
+use std::borrow::Cow;
+
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_state::tree::Node;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, limits};
+use ringkeeper_wire::codec::extension::{ListForm, Page};
+use ringkeeper_wire::codec::{Writer, reply};
+
+use super::budget::{Cost, ENTRY};
+use super::name_index::NAME_BYTES;
+use super::serve::{RequestMeta, View};
+use super::slices::Sliced;
+use super::wider_reads::{Child, write_list};
+use super::{Effects, Shard};
+
+/// The cost of sorting one name in.
+const SORTING: Cost = 4 * ENTRY;
+
+/// A reply's header, the parent's stat, and the counts of the lists, generously.
+const FIXED_BYTES: usize = 128;
+
+/// A page that waits for the index of its znode.
+#[derive(Debug)]
+pub(super) struct PendingPage {
+    meta: RequestMeta,
+    page: Page<'static>,
+    /// An index was begun for it. If that is gone, it has found no room.
+    has_begun: bool,
+}
+
+impl PendingPage {
+    pub fn memory(&self) -> usize {
+        self.page.path.len() + self.page.after.len()
+    }
+}
+
+impl Shard {
+    pub(super) fn serve_page(&mut self, conn: ConnId, meta: RequestMeta, page: Page<'_>, now: Now, out: &mut Effects) {
+        let (path, after) = (Cow::Owned(page.path.into_owned()), Cow::Owned(page.after.into_owned()));
+        let page = Page { path, after, limit: page.limit, details: page.details };
+        if let Some(pending) = self.page_slice(conn, PendingPage { meta, page, has_begun: false }, now, out)
+            && let Some(c) = self.conns.get_mut(conn)
+        {
+            c.sliced = Some(Box::new(Sliced::Page(pending)));
+            self.defer(conn);
+        }
+    }
+
+    /// Answers, or works on the index and returns the request.
+    pub(super) fn page_slice(
+        &mut self,
+        conn: ConnId,
+        pending: PendingPage,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<PendingPage> {
+        let is_ready = self.prepare_page(conn, &pending, now);
+        if is_ready == Ok(false) {
+            return Some(PendingPage { has_begun: true, ..pending });
+        }
+        let PendingPage { meta, page, .. } = pending;
+        let Shard { conns, tree, settings, budget, name_indexes, applied, .. } = self;
+        let c = conns.get_mut(conn)?;
+        let (view, start) = (View { tree, rules: &settings.auth, ids: &c.ids }, c.output.len());
+        let outcome = reply::reply_or_error(&mut c.output, meta.xid, *applied, |w| {
+            let parent = is_ready.and(view.readable(&page.path))?;
+            let cost = match name_indexes.get(parent.path()).filter(|index| index.is_whole()) {
+                Some(index) => {
+                    write_page(w, &view, &parent, &page, index.behind(&page.after), settings.frame_bytes_max)
+                }
+                None => {
+                    let mut names: Vec<&str> =
+                        view.tree.children(&parent).filter(|name| **name > *page.after).collect();
+                    names.sort_unstable();
+                    let sorting = parent.num_children() as Cost * SORTING;
+                    sorting + write_page(w, &view, &parent, &page, names.into_iter(), settings.frame_bytes_max)
+                }
+            };
+            budget.charge(cost);
+            Ok(())
+        });
+        let bytes = c.output.len() - start;
+        self.finish_request(conn, &meta, bytes, outcome.err(), now, out);
+        None
+    }
+
+    /// Whether the page can be written now. Errors: the client's.
+    fn prepare_page(&mut self, conn: ConnId, pending: &PendingPage, now: Now) -> Result<bool, ErrorCode> {
+        let PendingPage { page, has_begun, .. } = pending;
+        let Shard { conns, tree, settings, budget, name_indexes, allowance, metrics, .. } = self;
+        let c = conns.get(conn).filter(|_| page.limit > 0).ok_or(ErrorCode::BadArguments)?;
+        let parent = View { tree, rules: &settings.auth, ids: &c.ids }.readable(&page.path)?;
+        let (at_once, bytes_max) = (settings.entries_at_once.div_ceil(4), allowance.memory_bytes / 2);
+        if parent.num_children() <= at_once {
+            return Ok(true);
+        }
+        if name_indexes.get(parent.path()).is_none() {
+            if *has_begun || parent.num_children() * NAME_BYTES > bytes_max {
+                metrics.meet(Limit::ClientMemory);
+                return Err(ErrorCode::QuotaExceeded);
+            }
+            // The cost of sharing the tree's slots with the listing.
+            budget.charge(tree.znode_count() as Cost / 8);
+        }
+        budget.charge(name_indexes.build(tree, &parent, at_once, now.mono) as Cost * SORTING);
+        let is_whole = name_indexes.get(parent.path()).is_some_and(|index| index.is_whole());
+        while name_indexes.bytes() > bytes_max && name_indexes.drop_oldest(|_| true) {}
+        Ok(is_whole && name_indexes.get(parent.path()).is_some())
+    }
+}
+
+/// Writes the page that begins with `names`. It has at least one child, if there is any. Returns its cost.
+fn write_page<'a>(
+    w: &mut Writer<'_>,
+    view: &View<'a>,
+    parent: &Node<'a>,
+    page: &Page<'_>,
+    names: impl Iterator<Item = &'a str>,
+    bytes_max: usize,
+) -> Cost {
+    let limit = (page.limit as usize).min(limits::PAGE_ENTRIES_MAX);
+    let mut path = format!("{}/", parent.path().trim_end_matches('/'));
+    let (start, has_details) = (path.len(), page.details.stat || page.details.data);
+    let (mut children, mut bytes, mut more) = (Vec::new(), FIXED_BYTES, false);
+    for name in names {
+        path.replace_range(start.., name);
+        let node = has_details.then(|| view.tree.get(&path).expect("the index follows the tree"));
+        let child = node.map_or(Child { name, shown: None }, |node| Child::of(name, &node, view));
+        bytes += child.bytes(page.details);
+        more = children.len() == limit || bytes > bytes_max && !children.is_empty();
+        if more {
+            break;
+        }
+        children.push(child);
+    }
+    write_list(w, &children, &parent.stat(), (ListForm::More, page.details), more);
+    children.len() as Cost * ENTRY * (1 + Cost::from(has_details))
+}

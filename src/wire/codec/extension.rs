@@ -1,0 +1,336 @@
+//! The operations beyond ZooKeeper's: those of ClickHouse Keeper, and children in pages. `deploy/manual/operations.md`
+//! has their layouts and meanings.
+
+use std::borrow::Cow;
+
+use super::opcode::OpCode;
+use super::request::{self, CreateRequest, MultiOp};
+use super::{Malformed, Reader, Writer, reply};
+use crate::base::{ErrorCode, Stat};
+
+type Str<'a> = Cow<'a, str>;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[repr(i32)]
+pub enum Extension {
+    FilteredList = 500,
+    CheckNotExists = 501,
+    CreateIfNotExists = 502,
+    RemoveRecursive = 503,
+    CheckStat = 504,
+    TryRemove = 505,
+    ListWithData = 506,
+    ListRecursive = 507,
+    ListWithOptions = 508,
+    ChildrenPage = 700,
+}
+
+impl Extension {
+    pub const ALL: [Extension; 10] = [
+        Extension::FilteredList,
+        Extension::CheckNotExists,
+        Extension::CreateIfNotExists,
+        Extension::RemoveRecursive,
+        Extension::CheckStat,
+        Extension::TryRemove,
+        Extension::ListWithData,
+        Extension::ListRecursive,
+        Extension::ListWithOptions,
+        Extension::ChildrenPage,
+    ];
+
+    pub fn from_i32(code: i32) -> Option<Extension> {
+        Extension::ALL.into_iter().find(|extension| extension.code() == code)
+    }
+
+    pub fn code(self) -> i32 {
+        self as i32
+    }
+
+    /// Whether a leader has to order it.
+    pub fn is_write(self) -> bool {
+        (Extension::CheckNotExists.code()..=Extension::TryRemove.code()).contains(&self.code())
+    }
+}
+
+/// The znodes that tell clients what this server can do. They are in no tree and in no listing of the root.
+pub mod announced {
+    pub const PARENT: &str = "/keeper";
+    pub const API_VERSION: &str = "/keeper/api_version";
+    pub const FEATURE_FLAGS: &str = "/keeper/feature_flags";
+    pub const MAX_REQUEST_SIZE: &str = "/keeper/max_request_size";
+    /// The names of ringkeeper's own extensions, one on a line.
+    pub const FEATURES: &str = "/keeper/ringkeeper_features";
+    pub const ALL: [&str; 4] = [API_VERSION, FEATURE_FLAGS, MAX_REQUEST_SIZE, FEATURES];
+
+    /// A line of [`FEATURES`].
+    pub const CHILDREN_PAGES: &str = "children_pages";
+    /// A line of [`FEATURES`], and the scheme of the `auth` packet that asks for it.
+    pub const LINEARIZABLE: &str = "linearizable";
+}
+
+/// One operation of a multi that has extensions in it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Write<'a> {
+    Plain(MultiOp<'a>),
+    CheckNotExists {
+        path: Str<'a>,
+        version: i32,
+    },
+    CreateIfNotExists(CreateRequest<'a>),
+    /// `limit`: how many znodes may go, the one at `path` included.
+    RemoveRecursive {
+        path: Str<'a>,
+        limit: u32,
+    },
+    /// Fields of `stat` that are -1 are not compared.
+    CheckStat {
+        path: Str<'a>,
+        version: i32,
+        stat: Stat,
+    },
+    TryRemove {
+        path: Str<'a>,
+        version: i32,
+    },
+}
+
+impl<'a> Write<'a> {
+    pub fn decode(code: i32, r: &mut Reader<'a>) -> Result<Write<'a>, Malformed> {
+        Ok(match Extension::from_i32(code) {
+            Some(Extension::CheckNotExists) => Write::CheckNotExists { path: r.string()?, version: r.i32()? },
+            Some(Extension::CreateIfNotExists) => {
+                let create = request::create(OpCode::Create, r)?;
+                let op = if create.flags == 4 { OpCode::CreateContainer } else { OpCode::Create };
+                Write::CreateIfNotExists(CreateRequest { op, ..create })
+            }
+            Some(Extension::RemoveRecursive) => Write::RemoveRecursive { path: r.string()?, limit: r.i32()? as u32 },
+            Some(Extension::CheckStat) => Write::CheckStat { path: r.string()?, version: r.i32()?, stat: r.stat()? },
+            Some(Extension::TryRemove) => Write::TryRemove { path: r.string()?, version: r.i32()? },
+            _ => Write::Plain(request::multi_record(code, r)?),
+        })
+    }
+
+    pub fn decode_multi(mut record: Reader<'a>) -> Result<Vec<Write<'a>>, Malformed> {
+        let mut ops = Vec::new();
+        while let Some(code) = request::multi_header(&mut record)? {
+            ops.push(Write::decode(code, &mut record)?);
+        }
+        Ok(ops)
+    }
+
+    pub fn extension(&self) -> Option<Extension> {
+        Some(match self {
+            Write::Plain(_) => return None,
+            Write::CheckNotExists { .. } => Extension::CheckNotExists,
+            Write::CreateIfNotExists(_) => Extension::CreateIfNotExists,
+            Write::RemoveRecursive { .. } => Extension::RemoveRecursive,
+            Write::CheckStat { .. } => Extension::CheckStat,
+            Write::TryRemove { .. } => Extension::TryRemove,
+        })
+    }
+}
+
+/// What one [`Write`] has become.
+///
+/// Each is logged as ZooKeeper's own operations: as one, which is a check where nothing changes, or as the deletions of
+/// a recursive removal and a check behind them. So a replica answers as for any multi, and needs no request for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Done<'a> {
+    /// ZooKeeper's result for its last operation, with the header.
+    pub slot: &'a [u8],
+    pub created: Option<Str<'a>>,
+    pub deleted_count: usize,
+}
+
+impl<'a> Done<'a> {
+    /// Splits ZooKeeper's reply to the transaction of `ops`. Errors: the multi has failed, with this code.
+    pub fn split(ops: &[Write<'_>], slots: &'a [u8]) -> Result<Vec<Done<'a>>, ErrorCode> {
+        let r = &mut Reader::new(slots);
+        let mut all = Vec::with_capacity(ops.len());
+        for op in ops {
+            let mut deleted_count = 0;
+            let done = loop {
+                match Done::next(r).map_err(|_| ErrorCode::MarshallingError)? {
+                    Err(0) => {}
+                    Err(code) => return Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::RuntimeInconsistency)),
+                    Ok(done) if done.deleted_count > 0 && matches!(op, Write::RemoveRecursive { .. }) => {
+                        deleted_count += 1
+                    }
+                    Ok(done) => break Done { deleted_count: deleted_count + done.deleted_count, ..done },
+                }
+            };
+            all.push(done);
+        }
+        Ok(all)
+    }
+
+    /// The next result, or its error code.
+    fn next(r: &mut Reader<'a>) -> Result<Result<Done<'a>, i32>, Malformed> {
+        let start = r.rest();
+        let op = OpCode::from_i32(request::multi_header(r)?.ok_or(Malformed("too few results"))?);
+        if op == Some(OpCode::Error) {
+            return r.i32().map(Err);
+        }
+        let created = matches!(op, Some(OpCode::Create | OpCode::Create2)).then(|| r.string()).transpose()?;
+        if matches!(op, Some(OpCode::Create2 | OpCode::SetData)) {
+            r.stat()?;
+        }
+        let (slot, deleted_count) = (&start[..start.len() - r.rest().len()], usize::from(op == Some(OpCode::Delete)));
+        Ok(Ok(Done { slot, created, deleted_count }))
+    }
+}
+
+/// The record of a multi with this one operation.
+pub fn as_multi(extension: Extension, record: &[u8], out: &mut Vec<u8>) {
+    let w = &mut Writer(out);
+    reply::multi_header(w, extension.code(), -1);
+    w.0.extend_from_slice(record);
+    reply::multi_end(w);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Filter {
+    All,
+    Persistent,
+    Ephemeral,
+}
+
+/// What a list has for each child beside its name.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Details {
+    pub stat: bool,
+    pub data: bool,
+}
+
+/// What follows the names in the reply to a list. Each form has all that the one before has.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ListForm {
+    Names,
+    ParentStat,
+    /// A list of stats and a list of data.
+    Details,
+    /// Whether there are more children.
+    More,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct List<'a> {
+    pub path: Str<'a>,
+    pub watch: bool,
+    pub filter: Filter,
+    pub details: Details,
+    pub limit: usize,
+    pub form: ListForm,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Page<'a> {
+    pub path: Str<'a>,
+    /// The page begins behind this name, which need not exist.
+    pub after: Str<'a>,
+    pub limit: i32,
+    pub details: Details,
+}
+
+impl Page<'_> {
+    pub fn encode(&self, w: &mut Writer<'_>) {
+        w.string(&self.path);
+        w.string(&self.after);
+        w.i32(self.limit);
+        w.bool(self.details.stat);
+        w.bool(self.details.data);
+    }
+}
+
+/// A read that is an extension, or stands in a multiRead.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Read<'a> {
+    Exists {
+        path: Str<'a>,
+        watch: bool,
+    },
+    GetData {
+        path: Str<'a>,
+        watch: bool,
+    },
+    List(List<'a>),
+    ListRecursive {
+        path: Str<'a>,
+        limit: u32,
+    },
+    Page(Page<'a>),
+    /// The record is whole, but asks for something that there is not.
+    Refused(ErrorCode),
+}
+
+/// The options of a later version may have any length, so nothing behind them can be read.
+pub const UNKNOWN_OPTIONS: Malformed = Malformed("unknown version of the options");
+
+impl<'a> Read<'a> {
+    pub fn decode(code: i32, r: &mut Reader<'a>) -> Result<Read<'a>, Malformed> {
+        let list = |r: &mut Reader<'a>, form| {
+            let (path, watch) = (r.string()?, r.bool()?);
+            Ok(List { path, watch, filter: Filter::All, details: Details::default(), limit: usize::MAX, form })
+        };
+        Ok(match (OpCode::from_i32(code), Extension::from_i32(code)) {
+            (Some(OpCode::Exists), _) => Read::Exists { path: r.string()?, watch: r.bool()? },
+            (Some(OpCode::GetData), _) => Read::GetData { path: r.string()?, watch: r.bool()? },
+            (Some(OpCode::GetChildren), _) => Read::List(list(r, ListForm::Names)?),
+            (Some(OpCode::GetChildren2), _) => Read::List(list(r, ListForm::ParentStat)?),
+            (_, Some(Extension::FilteredList)) => filtered(list(r, ListForm::ParentStat)?, r.take(1)?[0]),
+            (_, Some(Extension::ListWithData)) => {
+                let (list, filter) = (list(r, ListForm::Details)?, r.take(1)?[0]);
+                filtered(List { details: Details { stat: r.bool()?, data: r.bool()? }, ..list }, filter)
+            }
+            (_, Some(Extension::ListRecursive)) => Read::ListRecursive { path: r.string()?, limit: r.i32()? as u32 },
+            (_, Some(Extension::ListWithOptions)) => with_options(r)?,
+            (_, Some(Extension::ChildrenPage)) => Read::Page(Page {
+                path: r.string()?,
+                after: r.string_or_null()?.unwrap_or_default(),
+                limit: r.i32()?,
+                details: Details { stat: r.bool()?, data: r.bool()? },
+            }),
+            _ => return Err(Malformed("operation is not allowed in a multiRead")),
+        })
+    }
+
+    /// The operations of a multiRead, each with its number. A page may take many turns, and so must come alone.
+    pub fn decode_multi(mut record: Reader<'a>) -> Result<Vec<(i32, Read<'a>)>, Malformed> {
+        let mut ops = Vec::new();
+        while let Some(code) = request::multi_header(&mut record)? {
+            match Read::decode(code, &mut record)? {
+                Read::Page(_) => ops.push((code, Read::Refused(ErrorCode::BadArguments))),
+                read => ops.push((code, read)),
+            }
+        }
+        Ok(ops)
+    }
+}
+
+fn filtered(list: List<'_>, filter: u8) -> Read<'_> {
+    match [Filter::All, Filter::Persistent, Filter::Ephemeral].get(usize::from(filter)) {
+        Some(&filter) => Read::List(List { filter, ..list }),
+        None => Read::Refused(ErrorCode::BadArguments),
+    }
+}
+
+fn with_options<'a>(r: &mut Reader<'a>) -> Result<Read<'a>, Malformed> {
+    if r.i32()? != 1 {
+        return Err(UNKNOWN_OPTIONS);
+    }
+    let path = r.string()?;
+    let (bytes, limit, shuffles) = (r.take(5)?, r.i32()? as u32, r.take(1)?[0]);
+    let [watch, filter, stat, data, recursive] = std::array::from_fn(|at| bytes[at]);
+    if [watch, stat, data, recursive, shuffles].iter().any(|flag| *flag > 1) || watch & recursive == 1 {
+        return Ok(Read::Refused(ErrorCode::BadArguments));
+    }
+    // The form of the names in a recursive list is not known.
+    if recursive == 1 {
+        return Ok(Read::Refused(ErrorCode::Unimplemented));
+    }
+    let (details, limit) = (Details { stat: stat == 1, data: data == 1 }, if limit == 0 { u32::MAX } else { limit });
+    let list =
+        List { path, watch: watch == 1, filter: Filter::All, details, limit: limit as usize, form: ListForm::More };
+    Ok(filtered(list, filter))
+}
