@@ -14,7 +14,7 @@ fn no_seed_breaks_a_promise() {
     println!(
         "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
          {} imports, {} restores, {} crashes, {} partitions, {} lost \
-         and {} damaged disks, {} lasting faults, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
+         and {} damaged disks, {} lasting faults, {} connections kept through an election, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
         total.epochs,
@@ -28,6 +28,7 @@ fn no_seed_breaks_a_promise() {
         total.lost_disks,
         total.damaged_disks,
         total.lasting_faults,
+        total.kept_connections,
         total.moves,
         total.expired,
         total.elections_ms / count
@@ -35,6 +36,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
+    assert!(count < 50 || total.kept_connections > count / 10);
     assert!(count < 50 || (total.lasting_faults > count / 8 && total.restores > count / 50));
     assert!(
         count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)
@@ -163,6 +165,16 @@ fn a_member_that_forgets_its_list_of_servers_is_noticed() {
 #[test]
 fn a_shard_that_serves_without_a_lease_is_noticed() {
     seeds::notice(run, Sabotage::NoLeases, &["invariant 49"]);
+}
+
+#[test]
+fn a_write_of_a_connection_that_its_client_has_left_is_noticed() {
+    seeds::notice(run, Sabotage::IgnoresMoves, &["invariant 6"]);
+}
+
+#[test]
+fn a_linearizable_read_without_a_quorum_is_noticed() {
+    seeds::notice(run, Sabotage::ReadsWithoutQuorum, &["invariant 58"]);
 }
 
 #[test]

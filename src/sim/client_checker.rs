@@ -78,6 +78,8 @@ pub struct ClientChecker {
     pub timeout_ms: i32,
     pub asked: VecDeque<Asked>,
     pub ids: Vec<Id>,
+    /// The client has asked for linearizable reads.
+    is_linearizable: bool,
     /// The connection is hostile: it may send requests whose answer cannot be predicted.
     pub hostile: bool,
     /// Bytes at the front of the shard's output that have been checked.
@@ -113,6 +115,7 @@ impl ClientChecker {
             timeout_ms: 0,
             asked: VecDeque::new(),
             ids: vec![Id::new("ip", address)],
+            is_linearizable: false,
             hostile,
             checked_bytes: 0,
             partial: Vec::new(),
@@ -351,9 +354,12 @@ impl ClientChecker {
                 if zxid < context.applied.0 && !is_list(op) {
                     return Err(format!("read at {zxid:#x} by a shard at {:#x} (invariant 2)", context.applied.0));
                 }
+                if self.is_linearizable && zxid < asked.floor && *op != Op::WhoAmI {
+                    return Err(format!("a linearizable read is older than {:#x} (invariant 58)", asked.floor));
+                }
                 let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
                 reads::check(&viewer, op, reply)?;
-                reads::arm(&mut self.watches, op, reply.error);
+                reads::arm(&viewer, &mut self.watches, op, reply.error);
                 Ok(())
             }
         }
@@ -406,6 +412,10 @@ impl ClientChecker {
                 expect_error(reply, 0)
             }
             ("ip", _) => expect_error(reply, 0),
+            ("linearizable", _) => {
+                self.is_linearizable = true;
+                expect_error(reply, 0)
+            }
             _ => {
                 self.phase = ConnPhase::Over;
                 expect_error(reply, -115)

@@ -117,6 +117,8 @@ impl Commits {
                 expired.push(Expired { session, opened_ms: self.model.session(session).unwrap_or(0) });
                 return Ok(());
             }
+            // The leader notes a session's move.
+            Txn::Error { code: SESSION_MOVED } if xid == -1 => return Ok(()),
             Txn::Delete { path, container: true } => return self.check_reaping(path, header.time.0),
             _ => {}
         }
@@ -227,6 +229,11 @@ fn makes_ephemeral(txn: &Txn<'_>) -> bool {
     }
 }
 
+fn is_removal(txns: &[Txn<'_>]) -> bool {
+    matches!(txns, [deletions @ .., last] if *last == write_model::NOTHING
+        && deletions.iter().all(|txn| matches!(txn, Txn::Delete { .. })))
+}
+
 /// Whether both are the same transaction. The order of the paths in a closeSession does not matter.
 fn same_txn(expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
     match (expected, actual) {
@@ -234,6 +241,10 @@ fn same_txn(expected: &Txn<'_>, actual: &Txn<'_>) -> bool {
             let mut actual: Vec<&str> = actual.iter().map(|path| &**path).collect();
             actual.sort_unstable();
             actual.len() == expected.len() && actual.iter().zip(expected).all(|(actual, expected)| actual == expected)
+        }
+        // Nor does that of a recursive removal, as long as the model can apply it.
+        (Txn::Multi(expected), Txn::Multi(actual)) if is_removal(expected) && is_removal(actual) => {
+            expected.len() == actual.len() && expected.iter().all(|txn| actual.contains(txn))
         }
         _ => expected == actual,
     }

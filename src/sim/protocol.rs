@@ -45,6 +45,15 @@ pub enum Op {
         version: i32,
     },
     Multi(Vec<Op>),
+    /// One of Keeper's writes, with the record of this operation: 501 of a check, 502 of a create, 503 and 505 of a
+    /// delete. The version is the limit of 503.
+    Keeper(i32, Box<Op>),
+    /// Children in name order, without stats and data.
+    Page {
+        path: String,
+        after: String,
+        limit: i32,
+    },
     Sync {
         path: String,
     },
@@ -112,6 +121,8 @@ impl Op {
     pub fn code(&self) -> i32 {
         match self {
             Op::Create { code, .. } | Op::Broken { code, .. } | Op::Unknown { code } => *code,
+            Op::Keeper(code, _) => *code,
+            Op::Page { .. } => 700,
             Op::Delete { .. } => 2,
             Op::Exists { .. } => 3,
             Op::GetData { .. } => 4,
@@ -152,6 +163,7 @@ impl Op {
                 | Op::SetAcl { .. }
                 | Op::Reconfig { .. }
                 | Op::Multi(_)
+                | Op::Keeper(..)
                 | Op::CloseSession
         )
     }
@@ -224,6 +236,13 @@ impl Op {
                     w.i32(list.len() as i32);
                     list.iter().for_each(|path| w.string(path));
                 }
+            }
+            Op::Keeper(_, op) => op.body(w),
+            Op::Page { path, after, limit } => {
+                w.string(path);
+                w.string(after);
+                w.i32(*limit);
+                w.0.extend([0, 0]);
             }
             Op::Broken { body, .. } => w.0.extend_from_slice(body),
             Op::WhoAmI | Op::Ping | Op::CloseSession | Op::Unknown { .. } => {}

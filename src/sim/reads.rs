@@ -34,7 +34,9 @@ pub fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), 
     let perms = if matches!(op, Op::GetAcl { .. }) { Perms::READ | Perms::ADMIN } else { Perms::READ };
     let node = match op {
         Op::Exists { path, .. } if path.contains('\0') => return expect_error(reply, -8),
+        Op::Page { limit: ..=0, .. } => return expect_error(reply, -8),
         Op::Exists { path, .. }
+        | Op::Page { path, .. }
         | Op::GetData { path, .. }
         | Op::GetAcl { path }
         | Op::GetChildren { path, .. }
@@ -68,6 +70,13 @@ fn content(
             names.sort_unstable();
             let actual = (names, if *with_stat { told_stat(path, r)? } else { stat });
             same(&actual, &(node.children.iter().cloned().collect(), stat))
+        }
+        (Op::Page { path, after, limit }, Some(node)) => {
+            let names: Vec<String> = r.strings()?.into_iter().map(|name| name.into_owned()).collect();
+            let actual = (names, told_stat(path, r)?, [r.i32()?, r.i32()?], r.bool()?);
+            let mut behind = node.children.iter().filter(|name| *name > after).cloned();
+            let due = behind.by_ref().take(*limit as usize).collect();
+            same(&actual, &(due, stat, [0, 0], behind.next().is_some()))
         }
         (Op::GetAcl { path }, Some(node)) => {
             let list: Option<Vec<Acl>> = r.acl()?.unwrap_or_default().into_iter().collect();
@@ -150,8 +159,12 @@ fn shown_acl(node: &Node, ids: &[Id]) -> Vec<Acl> {
 }
 
 /// Sets the watch of a read (parity WA-11, WA-12).
-pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
+pub fn arm(viewer: &Viewer<'_>, watches: &mut Watches, op: &Op, error: i32) {
     match op {
+        Op::MultiRead(ops) => {
+            let found = ops.iter().filter(|op| !matches!(read_slot(viewer, op), Slot::Error(_)));
+            found.for_each(|op| arm(viewer, watches, op, 0));
+        }
         Op::GetData { path, watch: true } if error == 0 => watches.arm(path, Table::Data, Mode::Standard),
         Op::GetChildren { path, watch: true, .. } if error == 0 => watches.arm(path, Table::Child, Mode::Standard),
         Op::Exists { path, watch: true } if error == 0 || (error == NO_NODE && valid(path)) => {
@@ -168,9 +181,18 @@ pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Re
     if let Txn::Error { code } = step.txn {
         return expect_error(reply, code);
     }
+    if let (Op::Keeper(..), Txn::Multi(txns)) = (op, &step.txn)
+        && let [Txn::Error { code }] = txns[..]
+    {
+        return expect_error(reply, code);
+    }
     expect_error(reply, 0)?;
     let r = &mut reply.body;
     let verdict = match (op, &step.txn) {
+        (Op::Keeper(_, op), Txn::Multi(_)) => match &**op {
+            Op::Create { path, .. } => same(&&*r.string().map_err(|error| error.to_string())?, &path.as_str()),
+            _ => Ok(()),
+        },
         (Op::Create { code, .. }, Txn::Create { path, .. }) => {
             let actual = r.string().map_err(|error| error.to_string())?;
             same(&actual, path)?;

@@ -40,7 +40,7 @@ pub fn next(rng: &mut Rng, model: &Model) -> Op {
     if model.quotas && rng.chance(40) {
         return quotas::ask(rng);
     }
-    match rng.weighted(&[24, 10, 14, 3, 10, 6, 8, 14, 8, 4, 3, 2, 2, 2, 6, 3, 3, 2, 1]) {
+    match rng.weighted(&[24, 10, 14, 3, 10, 6, 8, 14, 8, 4, 3, 2, 2, 2, 6, 3, 3, 2, 6, 3, 1]) {
         0 => create(rng, model),
         1 => Op::Delete { path: target(rng, model), version: version(rng) },
         2 => Op::SetData { path: target(rng, model), data: data(rng), version: version(rng) },
@@ -73,6 +73,12 @@ pub fn next(rng: &mut Rng, model: &Model) -> Op {
         15 => Op::CheckWatches { path: path(rng, model), kind: rng.below(7) as i32 },
         16 => Op::RemoveWatches { path: path(rng, model), kind: rng.below(7) as i32 },
         17 => Op::Ping,
+        18 => keepers(rng, model),
+        19 => Op::Page {
+            path: path(rng, model),
+            after: rng.pick(&["", "", "a", "b0", "x"]).to_string(),
+            limit: rng.below(5) as i32,
+        },
         _ => match rng.below(10) {
             0 => Op::Unknown { code: *rng.pick(&UNKNOWN) },
             _ => Op::Broken { code: *rng.pick(&BREAKABLE), body: vec![0; rng.index(4)] },
@@ -80,13 +86,27 @@ pub fn next(rng: &mut Rng, model: &Model) -> Op {
     }
 }
 
-/// An auth with one of the known identities, or with an unknown scheme.
+/// An auth with one of the known identities, for linearizable reads, or with an unknown scheme.
 pub fn auth(rng: &mut Rng) -> Op {
     match rng.below(20) {
         0 => Op::Auth { scheme: "nonesuch", credential: b"x" },
         1 => Op::Auth { scheme: "ip", credential: b"" },
+        2..8 => Op::Auth { scheme: "linearizable", credential: b"" },
         _ => Op::Auth { scheme: "digest", credential: rng.pick(&KNOWN_DIGESTS).0.as_bytes() },
     }
+}
+
+fn keepers(rng: &mut Rng, model: &Model) -> Op {
+    let (code, op) = match rng.below(6) {
+        0 => (501, Op::Check { path: target(rng, model), version: version(rng) }),
+        1..4 => {
+            let (path, flags) = (new_path(rng, model, false), *rng.pick(&[0, 0, 0, 1, 2]));
+            (502, Op::Create { code: 1, path, data: data(rng), acl: acl(rng), flags, ttl: 0 })
+        }
+        4 => (503, Op::Delete { path: target(rng, model), version: *rng.pick(&[-1, 0, 1, 2, 100]) }),
+        _ => (505, Op::Delete { path: target(rng, model), version: version(rng) }),
+    };
+    Op::Keeper(code, Box::new(op))
 }
 
 fn create(rng: &mut Rng, model: &Model) -> Op {

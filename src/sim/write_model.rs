@@ -26,6 +26,9 @@ pub fn expected(model: &mut Model, header: &TxnHeader, op: &Op, ids: &[Id], exte
     let fail = |code| Txn::Error { code };
     Some(match op {
         Op::Multi(ops) => multi(model, header, ops, ids, extended),
+        Op::Keeper(code, op) => {
+            Txn::Multi(keepers(model, *code, op, ids, extended).unwrap_or_else(|code| vec![fail(code)]))
+        }
         Op::CloseSession => {
             let owned = model.ephemerals_at(header.session.0, i64::MAX);
             let owned = owned.into_iter().map(|path| Cow::Owned(path.to_string())).collect();
@@ -35,6 +38,42 @@ pub fn expected(model: &mut Model, header: &TxnHeader, op: &Op, ids: &[Id], exte
         op if op.is_write() => single(model, op, ids, extended).unwrap_or_else(fail),
         _ => return None,
     })
+}
+
+/// What is logged where nothing changes, and behind a recursive removal.
+pub const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
+
+fn keepers(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Result<Vec<Txn<'static>>, i32> {
+    const BAD_VERSION: i32 = -103;
+    const NODE_EXISTS: i32 = -110;
+    const NOT_EMPTY: i32 = -111;
+    let op = match (code, op) {
+        (502, Op::Create { flags: 2 | 3, .. }) => return Err(BAD_ARGUMENTS),
+        (503, Op::Delete { path, version: limit }) => {
+            match single(model, &Op::Delete { path: path.clone(), version: -1 }, ids, extended) {
+                Err(NO_NODE) => return Ok(vec![NOTHING]),
+                Ok(_) | Err(NOT_EMPTY) => {}
+                Err(code) => return Err(code),
+            }
+            let is_doomed =
+                |at: &str| at.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+            let doomed: Vec<_> = model.tree_at(i64::MAX).filter(|(at, _)| is_doomed(at)).collect();
+            if doomed.len() > *limit as u32 as usize {
+                return Err(NOT_EMPTY);
+            }
+            doomed.iter().try_for_each(|(_, node)| require(node, ids, Perms::DELETE))?;
+            let deletions = doomed.iter().map(|(at, _)| Txn::Delete { path: at.to_string().into(), container: false });
+            return Ok(deletions.chain([NOTHING]).collect());
+        }
+        (_, op) => op,
+    };
+    match (code, single(model, op, ids, extended)) {
+        (501, Ok(_)) => Err(NODE_EXISTS),
+        (501, Err(NO_NODE | BAD_VERSION)) | (502, Err(NODE_EXISTS)) | (505, Err(NO_NODE | BAD_VERSION | NOT_EMPTY)) => {
+            Ok(vec![NOTHING])
+        }
+        (_, outcome) => outcome.map(|txn| vec![txn]),
+    }
 }
 
 /// Tries each operation on the model itself, and rewinds the model afterwards.

@@ -27,6 +27,8 @@ impl<M: Machine> Cluster<M> {
             Err(error) => return self.refused(member, &error),
         };
         self.show_room(member, &mut booted);
+        let bugs = (self.is_sabotaged(Sabotage::IgnoresMoves), self.is_sabotaged(Sabotage::ReadsWithoutQuorum));
+        booted.machine.replica().into_iter().for_each(|replica| replica.sabotage(bugs));
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;

@@ -294,26 +294,6 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// The leader is killed and comes back at once, perhaps while the others still vote. All members must soon follow
-    /// the new leader (invariant 39). Not checked in runs with hostile peers. While a member gathers its quorum, a
-    /// hostile peer with a voter's id may make it accept an epoch far ahead, and then it follows no leader before the
-    /// next election. Only authentication between members prevents this.
-    fn must_fail_over(&mut self) -> Result<(), String> {
-        if !self.history.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
-            return Ok(());
-        }
-        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
-        let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
-            return Ok(());
-        };
-        self.stop_member(reign.member, Stop::Kill);
-        let down = self.rng.between(1_000, 250_000);
-        self.schedule_in(down, WorldEvent::Boot { member: reign.member });
-        self.must_follow(epoch, self.plan.fail_over_us())
-            .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
-        self.must_serve()
-    }
-
     /// Whether clients must keep their connections while a planned epoch begins.
     fn clients_may_wait(&self) -> bool {
         // An observer that learns from a follower must wait for the follower, too. That may be longer than some clients

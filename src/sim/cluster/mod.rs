@@ -29,6 +29,7 @@ mod corruption;
 mod driver;
 mod epochs;
 mod expiry;
+mod fail_over;
 mod faults;
 mod file_faults;
 #[cfg(test)]
@@ -121,6 +122,10 @@ pub enum Sabotage {
     PastShowsProposals,
     /// After some notes on who made the transactions are lost, their file goes on as if they were there.
     HidesLostNotes,
+    /// A member keeps a connection through an election although its session has moved.
+    IgnoresMoves,
+    /// A member answers read barriers without asking its leader or a quorum.
+    ReadsWithoutQuorum,
 }
 
 /// The counters of a run.
@@ -158,6 +163,8 @@ pub struct Summary {
     pub elections_ms: u64,
     /// Members that failed for good.
     pub lasting_faults: u64,
+    /// Connections that had requests in flight when their leader was killed, and got all answers.
+    pub kept_connections: u64,
 }
 
 impl std::ops::AddAssign for Summary {
@@ -183,6 +190,7 @@ impl std::ops::AddAssign for Summary {
         self.moves += other.moves;
         self.elections_ms += other.elections_ms;
         self.lasting_faults += other.lasting_faults;
+        self.kept_connections += other.kept_connections;
     }
 }
 

@@ -18,6 +18,8 @@ pub struct Serving {
     told: Vec<i64>,
     /// All clients are accepted.
     pub everybody: bool,
+    /// How often a shard was given another history.
+    pub reset_count: u64,
     /// How long each member was silent, in microseconds, on any wire between leader and learner.
     silent_us: Vec<u64>,
     last_tick: u64,
@@ -28,7 +30,14 @@ pub struct Serving {
 impl Serving {
     pub fn new(shard_count: usize, member_count: usize, zxid: i64, now: u64) -> Serving {
         let silent_us = vec![0; member_count];
-        Serving { told: vec![zxid; shard_count], everybody: false, silent_us, last_tick: now, led: false }
+        Serving {
+            told: vec![zxid; shard_count],
+            everybody: false,
+            reset_count: 0,
+            silent_us,
+            last_tick: now,
+            led: false,
+        }
     }
 
     pub fn on_received(&mut self, from: usize) {
@@ -45,7 +54,7 @@ impl<M: Machine> Cluster<M> {
             ToShard::Batch(entries) => {
                 serving.told[shard] = entries.last().map_or(serving.told[shard], |entry| entry.zxid.0);
             }
-            ToShard::Reset(past) => serving.told[shard] = past.zxid.0,
+            ToShard::Reset(past) => (serving.told[shard], serving.reset_count) = (past.zxid.0, serving.reset_count + 1),
             ToShard::Serve(service) => {
                 serving.everybody = *service == Service::Everybody;
                 // A follower that waits for the others' synchronization need not send anything. Silence counts from

@@ -1,0 +1,133 @@
+//! The leader is killed in the liveness phase. A new one must come soon (invariant 39), the other members' clients must
+//! not notice (57), and a connection that its client has left must not write any more (6).
+
+use ringkeeper_wire::base::Epoch;
+
+use super::machine::Machine;
+use super::member::Stop;
+use super::world::{Cluster, WorldEvent};
+use crate::client::ClientState;
+use crate::client_checker::ConnPhase;
+use crate::protocol::Op;
+
+/// If the new epoch takes longer, leases and the hold itself may rightly end.
+const QUICK_US: u64 = 400_000;
+
+fn write() -> Op {
+    Op::SetData { path: "/".into(), data: None, version: -1 }
+}
+
+impl<M: Machine> Cluster<M> {
+    /// The leader is killed and comes back at once, perhaps while the others still vote.
+    ///
+    /// Not checked in runs with hostile peers. While a member gathers its quorum, a hostile peer with a voter's id may
+    /// make it accept an epoch far ahead, and then it follows no leader before the next election. Only authentication
+    /// between members prevents this.
+    pub(super) fn must_fail_over(&mut self) -> Result<(), String> {
+        if !self.history.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
+            return Ok(());
+        }
+        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+        // Members hold their clients once the leader has given them a lease.
+        self.run_until(self.now + 200_000)?;
+        let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
+            return Ok(());
+        };
+        let cut = if self.rng.chance(250) { self.leave_a_write_behind(reign.member)? } else { Vec::new() };
+        let links = self.put_requests_in_flight(reign.member)?;
+        let (killed_at, resets) = (self.now, self.reset_counts());
+        self.stop_member(reign.member, Stop::Kill);
+        self.unblock(&cut);
+        let down = self.rng.between(1_000, 250_000);
+        self.schedule_in(down, WorldEvent::Boot { member: reign.member });
+        self.must_follow(epoch, self.plan.fail_over_us())
+            .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
+        let is_quick = self.now < killed_at + QUICK_US;
+        self.run_until(self.now + 100_000)?;
+        let is_next = self.history.reigns.keys().next_back() == Some(&epoch.next());
+        let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
+        let is_plain = sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX;
+        if is_quick && is_next && is_plain && cut.is_empty() {
+            self.must_have_kept(&links, &resets, killed_at)?;
+        }
+        self.must_serve()
+    }
+
+    /// Each client of a voter that follows sends writes, syncs and reads, and the leader gets as far as it does. Returns
+    /// those connections, if their sessions are long enough to wait for an election.
+    fn put_requests_in_flight(&mut self, leader: usize) -> Result<Vec<u64>, String> {
+        let mut links = Vec::new();
+        for number in 0..self.clients.len() {
+            let client = &self.clients[number];
+            let Some((id, connection)) = client.link.and_then(|id| Some((id, self.connections.get(&id)?))) else {
+                continue;
+            };
+            let (link, member) = (&connection.link, connection.member);
+            if client.state != ClientState::Up || client.closing || member == leader {
+                continue;
+            }
+            let opened_ms = self.history.commits.model.session(client.session).unwrap_or(i32::MAX);
+            let is_open = link.at_server && !link.severed && !link.closing && link.checker.phase == ConnPhase::Live;
+            // One that has just come may have overlapped with an earlier handshake, which leaves its move in doubt.
+            let has_settled = client.asked.is_empty() && self.members[member].votes;
+            links.extend((is_open && has_settled && client.timeout_ms.min(opened_ms) >= 800).then_some(id));
+            let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
+            self.ask(number, vec![write(), sync, write(), read, write()]);
+        }
+        let flight_us = self.plan.net_delay_us + 2 * (self.plan.peer_delay_us + self.plan.disk_delay_us);
+        let flight_us = self.rng.below(2 * flight_us + 1);
+        self.run_until(self.now + flight_us)?;
+        links.retain(|id| self.connections.get(id).is_some_and(|it| it.link.at_server && !it.link.closing));
+        Ok(links)
+    }
+
+    fn reset_counts(&self) -> Vec<Option<u64>> {
+        self.members.iter().map(|member| Some(member.server.as_ref()?.serving.reset_count)).collect()
+    }
+
+    fn must_have_kept(&mut self, links: &[u64], resets: &[Option<u64>], killed_at: u64) -> Result<(), String> {
+        let now = self.reset_counts();
+        for id in links {
+            let Some(connection) = self.connections.get(id) else { continue };
+            let (link, member) = (&connection.link, connection.member);
+            if now[member] != resets[member] {
+                continue; // Its history was cut, or replaced.
+            }
+            if !link.at_server || link.closing {
+                return Err(format!("member {member} has not kept link {id} through the election (invariant 57)"));
+            }
+            if let Some(asked) = link.checker.asked.front().filter(|asked| asked.at <= killed_at) {
+                return Err(format!("link {id} at member {member} still waits for {asked:?} (invariant 57)"));
+            }
+            self.summary.kept_connections += 1;
+        }
+        Ok(())
+    }
+
+    /// A follower is cut off from the leader with a client's write. The client moves on and writes elsewhere, and the
+    /// follower does not learn that it has gone. Returns the paths that are blocked.
+    fn leave_a_write_behind(&mut self, leader: usize) -> Result<Vec<(usize, usize)>, String> {
+        let at_follower = |number: &usize| {
+            let client = &self.clients[*number];
+            let connection = client.link.and_then(|id| self.connections.get(&id));
+            client.state == ClientState::Up && !client.closing && connection.is_some_and(|it| it.member != leader)
+        };
+        let Some(number) = (0..self.clients.len()).find(at_follower) else { return Ok(Vec::new()) };
+        let id = self.clients[number].link.expect("found by its connection");
+        let mut cut = vec![(self.connections[&id].member, leader)];
+        cut.retain(|path| self.network.blocked.insert(*path));
+        self.expiry.fault_until(self.now);
+        let step_us = 20_000;
+        self.ask(number, vec![write()]);
+        self.run_until(self.now + step_us)?;
+        self.connections.get_mut(&id).into_iter().for_each(|connection| connection.link.severed = true);
+        self.leave(number);
+        self.connect(number)?;
+        self.run_until(self.now + step_us)?;
+        if self.clients[number].state == ClientState::Up {
+            self.ask(number, vec![write()]);
+        }
+        self.run_until(self.now + step_us)?;
+        Ok(cut)
+    }
+}
