@@ -88,7 +88,7 @@ impl Change {
         }
     }
 
-    fn encode(&self, w: &mut Writer<'_>, options: &Options) {
+    pub(super) fn encode(&self, w: &mut Writer<'_>, options: &Options) {
         w.text(&options.server_path(self.path()));
         match self {
             Change::Create(node) => {

@@ -132,7 +132,7 @@ impl Handshake<'_> {
     /// One step of a login. Returns the record of the reply.
     fn call(&mut self, xid: i32, op: OpCode, record: &[u8]) -> Result<Vec<u8>, Error> {
         let mut request = Vec::new();
-        request_frame(&mut request, xid, op, record);
+        request_frame(&mut request, xid, op.code(), record);
         let reply = self.exchange(&request)?;
         let mut reader = Reader::new(&reply);
         match (reader.i32()?, reader.zxid()?, reader.i32()?) {

@@ -161,7 +161,7 @@ impl Driver {
         let (mut last_received, mut last_ping, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
         while !self.shared.session().is_ended() {
             if last_ping.elapsed() >= timeout / 4 {
-                request_frame(&mut link.output, Xid::PING.0, OpCode::Ping, &[]);
+                request_frame(&mut link.output, Xid::PING.0, OpCode::Ping.code(), &[]);
                 last_ping = Instant::now();
             }
             self.shared.session().send(&mut link.output);

@@ -63,9 +63,28 @@ impl Client {
         encode: impl FnOnce(&mut Writer<'_>),
         decode: Decode<T>,
     ) -> Pending<T> {
+        self.submit_as((op, op.code()), watch, encode, decode)
+    }
+
+    /// A request with the number `code`, which the session treats like `op`.
+    pub(super) fn submit_as<T>(
+        &self,
+        (op, code): (OpCode, i32),
+        watch: Option<(String, Watch)>,
+        encode: impl FnOnce(&mut Writer<'_>),
+        decode: Decode<T>,
+    ) -> Pending<T> {
         let ((answer, receiver), mut record) = (channel(), Vec::new());
         encode(&mut Writer(&mut record));
-        self.shared.session().submit(Request { op, record, watch, answer, since: Instant::now(), is_repeated: false });
+        self.shared.session().submit(Request {
+            op,
+            code,
+            record,
+            watch,
+            answer,
+            since: Instant::now(),
+            is_repeated: false,
+        });
         self.shared.wake();
         Pending { receiver, decode, shared: self.shared.clone() }
     }

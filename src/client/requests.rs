@@ -127,7 +127,13 @@ impl Client {
         self.submit(OpCode::Reconfig, None, encode, node)
     }
 
-    fn read<T>(&self, op: OpCode, server_path: String, watch: Option<Watch>, decode: Decode<T>) -> Pending<T> {
+    pub(super) fn read<T>(
+        &self,
+        op: OpCode,
+        server_path: String,
+        watch: Option<Watch>,
+        decode: Decode<T>,
+    ) -> Pending<T> {
         let encode = |w: &mut Writer<'_>| {
             w.text(&server_path);
             w.bool(watch.is_some());
@@ -151,10 +157,10 @@ impl Client {
     }
 }
 
-fn node(r: &mut Reader<'_>, _: &Options) -> Result<Node, Malformed> {
+pub(super) fn node(r: &mut Reader<'_>, _: &Options) -> Result<Node, Malformed> {
     Ok(Node { data: r.buffer()?.map(<[u8]>::to_vec), stat: r.stat()? })
 }
 
-fn strings(r: &mut Reader<'_>) -> Result<Vec<String>, Malformed> {
+pub(super) fn strings(r: &mut Reader<'_>) -> Result<Vec<String>, Malformed> {
     Ok(r.strings()?.into_iter().map(Cow::into_owned).collect())
 }

@@ -71,6 +71,8 @@ impl ConnectResponse {
 
 pub struct Request {
     pub op: OpCode,
+    /// The number on the wire: that of `op`, or of an extension that is like it.
+    pub code: i32,
     pub record: Vec<u8>,
     /// The watch that it sets, if it succeeds.
     pub watch: Option<(String, Watch)>,
@@ -159,7 +161,7 @@ impl Session {
         let watches =
             self.watches.requests(self.last_zxid).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
         for (xid, op, record) in auths.chain(watches) {
-            request_frame(out, xid, op, &record);
+            request_frame(out, xid, op.code(), &record);
             self.sent.push_back((xid, None));
         }
         self.enter(if self.is_read_only { State::ReadOnly } else { State::Connected });
@@ -170,7 +172,7 @@ impl Session {
         while let Some(request) = self.waiting.pop_front() {
             self.xid = self.xid.checked_add(1).unwrap_or(1);
             let xid = if request.op == OpCode::Auth { XID_AUTH } else { self.xid };
-            request_frame(out, xid, request.op, &request.record);
+            request_frame(out, xid, request.code, &request.record);
             self.sent.push_back((xid, Some(request)));
         }
     }
@@ -249,10 +251,10 @@ impl Session {
     }
 }
 
-pub fn request_frame(out: &mut Vec<u8>, xid: i32, op: OpCode, record: &[u8]) {
+pub fn request_frame(out: &mut Vec<u8>, xid: i32, code: i32, record: &[u8]) {
     framed(out, |w| {
         w.i32(xid);
-        w.i32(op.code());
+        w.i32(code);
         w.0.extend_from_slice(record);
     });
 }
@@ -275,6 +277,7 @@ mod tests {
     fn submit(session: &mut Session, op: OpCode) -> Receiver<Result<Vec<u8>, Error>> {
         let (answer, receiver) = channel();
         session.submit(Request {
+            code: op.code(),
             op,
             record: Vec::new(),
             watch: None,

@@ -94,6 +94,8 @@ Examples:
   ringkeeper bench --measure load-znodes --count 1000000 --keep
   ringkeeper bench --root /ycsb --keep --keys 1000000 --keys-per-multi 200 --zipfian --read-ratio 1      YCSB A
   ringkeeper bench --root /ycsb --keep --keys 1000000 --prepared --zipfian --read-ratio 19      YCSB B, on the same keys
+  ringkeeper bench --workload read --linearizable -c 128 -k 16
+  ringkeeper bench --workload list --extension children-page --children 1000 --keys 10
   ringkeeper bench --workload clickhouse-prod-mix --duration 60s
   ringkeeper bench --keeper-bench prod_mix.yaml --server 127.0.0.1:9181
   ringkeeper bench --rate 20000 --beside connect-storm      tails under a disturbance
@@ -216,6 +218,42 @@ pub struct KeyArgs {
     /// The keys below --root exist, from a run with --keep: do not create them
     #[arg(long, requires = "root", conflicts_with = "keys_per_multi")]
     pub prepared: bool,
+    /// Each connection of the load asks for linearizable reads
+    #[arg(long, conflicts_with = "measure")]
+    pub linearizable: bool,
+    /// Send this in place of the workload's request: a list with --workload list, a write with write or mixed
+    #[arg(long, value_enum, value_name = "OPERATION")]
+    pub extension: Option<Extension>,
+}
+
+/// The operations beyond ZooKeeper's. The writes change nothing, but each is a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+pub enum Extension {
+    /// ClickHouse Keeper's list of the persistent children
+    FilteredList,
+    /// The same with stats and data
+    ListWithData,
+    /// Keeper's list of all znodes below a key
+    ListRecursive,
+    /// The first page of 100 children, with stats and data
+    ChildrenPage,
+    /// Keeper's check that a child of a key does not exist
+    CheckNotExists,
+    /// Keeper's creation of a key, which exists
+    CreateIfNotExists,
+    /// Keeper's recursive removal of a child that does not exist
+    RemoveRecursive,
+    /// Keeper's comparison of a key's stat
+    CheckStat,
+    /// Keeper's removal of a child that does not exist
+    TryRemove,
+}
+
+impl Extension {
+    pub fn is_list(self) -> bool {
+        use Extension::*;
+        matches!(self, FilteredList | ListWithData | ListRecursive | ChildrenPage)
+    }
 }
 
 impl KeyArgs {
@@ -224,7 +262,12 @@ impl KeyArgs {
         if !has_keys && (self.zipfian || self.prepared || self.keys_per_multi.is_some()) {
             return Err("--zipfian, --keys-per-multi and --prepared need a workload that uses --keys".into());
         }
-        Ok(())
+        match (self.extension.map(Extension::is_list), args.workload) {
+            (None, _) => Ok(()),
+            (Some(true), Workload::List) | (Some(false), Workload::Write | Workload::Mixed) if has_keys => Ok(()),
+            (Some(true), _) => Err("this --extension needs --workload list".into()),
+            (Some(false), _) => Err("this --extension needs --workload write or mixed".into()),
+        }
     }
 }
 

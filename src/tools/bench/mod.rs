@@ -108,7 +108,7 @@ fn load_and_report(args: &BenchArgs, keys: &KeyArgs, mix: Option<&Spec>) -> Resu
         None => Plan::Templates(Templates::new(args, keys, &root)),
     };
     let prepared = if keys.prepared { Ok(()) } else { measure::prepare(args, keys, &root, &plan) };
-    let outcome = prepared.and_then(|()| load::run(args, &root, plan));
+    let outcome = prepared.and_then(|()| load::run(args, keys, &root, plan));
     let cleaned = measure::clean_up(args, &root).or_else(|_| {
         // The server may still count the connections of the load.
         std::thread::sleep(std::time::Duration::from_millis(300));

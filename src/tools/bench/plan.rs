@@ -7,7 +7,10 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use ringkeeper_wire::base::SplitMix64;
+use ringkeeper_wire::codec::extension::Extension as Op;
+use ringkeeper_wire::codec::jute::STAT_BYTES;
 
+use super::args::Extension;
 use super::keys::Keys;
 use super::mix::{ConnState, Mix};
 use super::{BenchArgs, KeyArgs, Workload, wire};
@@ -156,6 +159,25 @@ pub fn key_path(root: &str, key: usize) -> String {
     format!("{root}/k{key:07}")
 }
 
+fn encode_extension(out: &mut Vec<u8>, extension: Extension, key: &str, data: &[u8]) {
+    let absent = format!("{key}/absent");
+    let begin = |out, op: Op, path: &str| wire::FrameWriter::request(out, 0, op.code()).buffer(path.as_bytes());
+    // The filter 1 stands for the persistent children.
+    let frame = match extension {
+        Extension::FilteredList => begin(out, Op::FilteredList, key).flag(false).flag(true),
+        Extension::ListWithData => begin(out, Op::ListWithData, key).flag(false).flag(true).flag(true).flag(true),
+        Extension::ListRecursive => begin(out, Op::ListRecursive, key).int(i32::MAX),
+        Extension::ChildrenPage => begin(out, Op::ChildrenPage, key).buffer(b"").int(100).flag(true).flag(true),
+        Extension::CheckNotExists => begin(out, Op::CheckNotExists, &absent).int(-1),
+        Extension::CreateIfNotExists => begin(out, Op::CreateIfNotExists, key).buffer(data).open_acl().int(0),
+        Extension::RemoveRecursive => begin(out, Op::RemoveRecursive, &absent).int(100),
+        // Any version, and -1 in each field of the stat.
+        Extension::CheckStat => (0..=STAT_BYTES / 4).fold(begin(out, Op::CheckStat, key), |frame, _| frame.int(-1)),
+        Extension::TryRemove => begin(out, Op::TryRemove, &absent).int(-1),
+    };
+    frame.finish();
+}
+
 impl Templates {
     pub fn new(args: &BenchArgs, key_args: &KeyArgs, root: &str) -> Templates {
         let data = value(args.value_bytes);
@@ -166,14 +188,19 @@ impl Templates {
             Workload::List => wire::op::GET_CHILDREN2,
             _ => wire::op::GET_DATA,
         };
-        let reads = Template::build(|key, out| wire::read(out, 0, read_op, &path(key), false));
-        let writes = match args.workload {
+        let extension = |it| Template::build(|key, out| encode_extension(out, it, &path(key), &data));
+        let reads = match key_args.extension.filter(|it| it.is_list()) {
+            Some(list) => extension(list),
+            None => Template::build(|key, out| wire::read(out, 0, read_op, &path(key), false)),
+        };
+        let keepers_write = key_args.extension.filter(|it| !it.is_list());
+        let writes = keepers_write.map(extension).unwrap_or_else(|| match args.workload {
             Workload::Create | Workload::Churn => {
                 Template::build(|key, out| wire::create(out, 0, &fresh(key), &data)).with_digits()
             }
             Workload::Multi => Template::build(|key, out| wire::multi(out, 0, &path(key), &path(key), &data)),
             _ => Template::build(|key, out| wire::set_data(out, 0, &path(key), &data)),
-        };
+        });
         let deletes = match args.workload {
             Workload::Churn => Template::build(|key, out| wire::delete(out, 0, &fresh(key))).with_digits(),
             _ => Template::default(),

@@ -71,6 +71,19 @@ pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: 
     streams.into_iter().map(take).collect()
 }
 
+/// Asks for linearizable reads on this connection.
+pub fn linearize(opened: Opened) -> Result<Opened, String> {
+    let (timeout_ms, mut session) = (opened.timeout_ms, Session::over(opened));
+    let scheme = ringkeeper_wire::codec::extension::announced::LINEARIZABLE.as_bytes();
+    let auth = ringkeeper_wire::codec::opcode::OpCode::Auth.code();
+    match session
+        .call(|xid, out| wire::FrameWriter::request(out, xid, auth).int(0).buffer(scheme).buffer(b"").finish())?
+    {
+        (0, _) => Ok(Opened { stream: session.stream, timeout_ms }),
+        _ => Err("the server does not know linearizable reads".into()),
+    }
+}
+
 fn ping_all(sessions: &mut [Opened]) -> Result<(), String> {
     let mut ping = Vec::new();
     wire::header_only(&mut ping, wire::XID_PING, wire::op::PING);

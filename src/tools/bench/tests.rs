@@ -42,7 +42,7 @@ fn outcome(fault: Fault, more: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, more);
     args.check()?;
-    load::run(&args, ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
+    load::run(&args, &KeyArgs::default(), ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
 }
 
 #[test]
@@ -115,7 +115,9 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
     let tally =
-        load::run(&args, ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT))).unwrap().tally;
+        load::run(&args, &KeyArgs::default(), ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
+            .unwrap()
+            .tally;
     // One request was slow, but about 400 were due meanwhile and waited 200 ms on average.
     assert!(tally.latency[0].value_at_quantile(0.9) > 100_000_000, "{}", tally.latency[0].value_at_quantile(0.9));
     let longest = if checks_speed() { 500_000_000 } else { 30_000_000_000 };
@@ -129,7 +131,7 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
         let plan = Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT));
-        let done = load::run(&args, ROOT, plan).unwrap().beside.unwrap();
+        let done = load::run(&args, &KeyArgs::default(), ROOT, plan).unwrap().beside.unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
     }

@@ -7,6 +7,7 @@ use clap::Args;
 use regex_lite::{Regex, RegexBuilder};
 use ringkeeper_client::{Client, Error, pipelined};
 use ringkeeper_wire::base::{ErrorCode, Stat, path};
+use ringkeeper_wire::codec::extension::Details;
 use unicode_width::UnicodeWidthStr;
 
 use super::context::Shell;
@@ -32,6 +33,9 @@ pub struct Ls {
     /// Only the first ones
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
+    /// Only the names behind this one, which need not exist
+    #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
+    after: String,
     #[command(flatten)]
     when: When,
 }
@@ -43,6 +47,7 @@ pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
     let (path, out) = (shell.path(&args.path)?, shell.out());
     let mut listed =
         if args.when.is_past() { former_children(shell, &path, &args.when)? } else { children(shell, &path, args)? };
+    listed.retain(|(name, _)| *name > args.after);
     if args.time {
         listed.sort_by_key(|(_, stat)| Reverse(stat.map(|stat| stat.mzxid)));
     }
@@ -59,7 +64,18 @@ pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
 
 fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
     let client = shell.client()?;
+    if client.abilities().at(path)?.has_pages {
+        let stat = args.long || args.time || shell.out().format == Format::Table;
+        let limit = args.limit.filter(|_| !args.time).unwrap_or(usize::MAX);
+        if let Some(mut listed) = in_pages(&client, path, &args.after, limit, Details { stat, data: false })? {
+            if !(args.long || args.time) && listed.len() > COLOURED_MAX {
+                listed.iter_mut().for_each(|(_, stat)| *stat = None);
+            }
+            return Ok(listed);
+        }
+    }
     let (mut names, _) = client.children(path, false).wait().at(path)?;
+    names.retain(|name| *name > args.after);
     names.sort_unstable();
     if !args.time {
         names.truncate(args.limit.unwrap_or(usize::MAX));
@@ -68,6 +84,24 @@ fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
         with_stats(&client, path, names)
     } else {
         Ok(names.into_iter().map(|name| (name, None)).collect())
+    }
+}
+
+/// `None`: the server has no memory to sort so many names.
+fn in_pages(client: &Client, path: &str, after: &str, limit: usize, details: Details) -> Outcome<Option<Vec<Listed>>> {
+    let (mut listed, mut progress) = (Vec::<Listed>::new(), Progress::start());
+    loop {
+        let after = listed.last().map_or(after, |(name, _)| name);
+        let page = match client.children_page(path, after, (limit - listed.len()).max(1), details).wait() {
+            Err(Error::Refused(ErrorCode::QuotaExceeded)) => return Ok(None),
+            page => page.at(path)?,
+        };
+        listed.extend(page.names.into_iter().zip(page.stats.into_iter().chain(std::iter::repeat(None))));
+        if !page.has_more || listed.len() >= limit {
+            return Ok(Some(listed));
+        }
+        signals::check()?;
+        progress.tell(|| format!("{} children read", listed.len()));
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueHint};
-use ringkeeper_client::{ANY_VERSION, Change, Error, Lifetime, NewNode};
+use ringkeeper_client::{ANY_VERSION, Change, Client, Error, Lifetime, NewNode};
 use ringkeeper_wire::base::{Acl, ErrorCode, OPEN_ACL, Stat, path};
 
 use super::context::Shell;
@@ -55,6 +55,9 @@ pub struct Create {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
+    /// A znode that exists is left as it is, and is no error
+    #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
+    if_absent: bool,
 }
 
 #[derive(Debug, Args)]
@@ -100,9 +103,22 @@ impl NodeArgs {
 pub fn create(shell: &Shell, args: &Create) -> Outcome {
     let node = args.node.build(shell)?;
     if shell.permits([("create", node.path.as_str())])? {
-        shell.out().row(&["path"], &[Cell::text(make(shell, node, args.parents)?)])?;
+        let path =
+            if args.if_absent { make_if_absent(shell, node, args.parents) } else { make(shell, node, args.parents) };
+        shell.out().row(&["path"], &[Cell::text(path?)])?;
     }
     Ok(())
+}
+
+fn make_if_absent(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
+    let (client, path) = (shell.client()?, node.path.clone());
+    if client.abilities().at(&path)?.has_keeper_writes {
+        match client.create_if_absent(node.clone()).wait() {
+            Err(Error::Refused(ErrorCode::NoNode)) => {} // `make` knows what to do about the parent.
+            created => return written(created, &path, node.data.map_or(0, |data| data.len())).map(|()| path),
+        }
+    }
+    make(shell, node, with_parents).or_else(|failure| if failure.is(Kind::Exists) { Ok(path) } else { Err(failure) })
 }
 
 fn make(shell: &Shell, node: NewNode, with_parents: bool) -> Outcome<String> {
@@ -193,6 +209,9 @@ pub struct Rm {
     /// With all that is below
     #[arg(short, long)]
     recursive: bool,
+    /// In one transaction: all of it goes, or nothing. The server must know ClickHouse Keeper's writes
+    #[arg(long, requires = "recursive")]
+    atomic: bool,
     /// A znode that does not exist is no error
     #[arg(short, long)]
     force: bool,
@@ -204,9 +223,11 @@ pub struct Rm {
 pub fn rm(shell: &Shell, args: &Rm) -> Outcome {
     for path in &args.paths {
         let path = shell.path(path)?;
-        match if args.recursive { remove_tree(shell, &path) } else { remove(shell, &path, args.if_version) } {
+        match if args.recursive { remove_tree(shell, &path, args) } else { remove(shell, &path, args.if_version) } {
             Err(failure) if failure.is(Kind::NoNode) && args.force => {}
-            Err(failure) if failure.is(Kind::Exists) => return Err(failure.and("rm -r deletes them, too")),
+            Err(failure) if failure.is(Kind::Exists) && !args.atomic => {
+                return Err(failure.and("rm -r deletes them, too"));
+            }
             outcome => outcome?,
         }
     }
@@ -220,11 +241,16 @@ fn remove(shell: &Shell, path: &str, version: Option<i32>) -> Outcome {
     Ok(())
 }
 
-fn remove_tree(shell: &Shell, root: &str) -> Outcome {
+fn remove_tree(shell: &Shell, root: &str, args: &Rm) -> Outcome {
     if root == "/" || paths::within(&shell.options.server_path(root), path::QUOTA).is_some() {
         return Err(Kind::Usage.because(format!("{root} cannot be deleted; name the znodes below it")));
     }
     let (client, mut changes, mut stats) = (shell.client()?, Vec::new(), Vec::new());
+    if args.atomic && !client.abilities().at(root)?.has_keeper_writes {
+        return Err(
+            Kind::Usage.because("--atomic needs an ensemble in which all voters know ClickHouse Keeper's writes")
+        );
+    }
     for visit in Walk::new(&client, root, WalkOptions::default()) {
         let visit = visit?;
         stats.push(visit.stat);
@@ -233,9 +259,23 @@ fn remove_tree(shell: &Shell, root: &str) -> Outcome {
     changes.reverse();
     if shell.permits(changes.iter().map(batch::describe))? {
         shell.confirm(|| loss(shell, root, &stats))?;
-        batch::apply(&client, &changes)?;
+        if args.atomic { remove_at_once(&client, root, changes.len())? } else { batch::apply(&client, &changes)? }
     }
     Ok(())
+}
+
+/// `count`: the znodes that the user has agreed to lose.
+fn remove_at_once(client: &Client, root: &str, count: usize) -> Outcome {
+    let deleted = client.delete_tree(root, count).wait();
+    let why = match deleted {
+        Err(Error::Refused(ErrorCode::NotEmpty)) => "it has grown meanwhile, and nothing is deleted",
+        Err(Error::Refused(ErrorCode::MarshallingError)) => {
+            "it is too large for one transaction, and nothing is deleted"
+        }
+        Err(Error::Refused(ErrorCode::NoAuth)) => "each of its znodes must allow deleting, and nothing is deleted",
+        _ => return deleted.at(root),
+    };
+    deleted.at(root).map_err(|failure| failure.and(why))
 }
 
 /// Describes the effect of deleting a subtree.

@@ -1,0 +1,81 @@
+//! The operations beyond ZooKeeper's. Other servers close the connection at them, so ask [`Client::abilities`] first.
+
+use ringkeeper_wire::base::Stat;
+use ringkeeper_wire::codec::extension::{Details, Extension, Page, announced};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, Writer};
+
+use super::requests::{node, strings};
+use super::{Change, Client, Error, NewNode, Options, Pending};
+
+/// What the server announces below `/keeper`.
+#[derive(Clone, Copy, Debug)]
+pub struct Abilities {
+    pub has_pages: bool,
+    pub has_keeper_writes: bool,
+}
+
+#[derive(Debug)]
+pub struct ChildrenPage {
+    pub names: Vec<String>,
+    /// One for each name, if they were asked for. `None`: that child may not be read.
+    pub stats: Vec<Option<Stat>>,
+    pub has_more: bool,
+}
+
+/// The flags of createIfNotExists and removeRecursive, in the first byte.
+const KEEPER_WRITES: u8 = 0x18;
+
+impl Client {
+    #[doc(hidden)]
+    pub fn abilities(&self) -> Result<Abilities, Error> {
+        let asked = [announced::FEATURES, announced::FEATURE_FLAGS];
+        let [features, flags] = asked.map(|path| self.read(OpCode::GetData, path.to_owned(), None, node));
+        // A user's own znode of that name may be closed to this client.
+        let data = |pending: Pending<super::Node>| match pending.wait() {
+            Err(Error::Refused(_)) => Ok(Vec::new()),
+            found => found.map(|node| node.data.unwrap_or_default()),
+        };
+        Ok(Abilities {
+            has_pages: data(features)?
+                .split(|byte| *byte == b'\n')
+                .any(|it| it == announced::CHILDREN_PAGES.as_bytes()),
+            has_keeper_writes: data(flags)?.first().is_some_and(|bits| bits & KEEPER_WRITES == KEEPER_WRITES),
+        })
+    }
+
+    /// Up to `limit` children behind the name `after`, in the order of their names' bytes.
+    #[doc(hidden)]
+    pub fn children_page(&self, path: &str, after: &str, limit: usize, details: Details) -> Pending<ChildrenPage> {
+        let (path, limit) = (self.options().server_path(path).into(), i32::try_from(limit).unwrap_or(i32::MAX));
+        let asked = Page { path, after: after.into(), limit, details };
+        self.submit_as((OpCode::GetChildren2, Extension::ChildrenPage.code()), None, |w| asked.encode(w), page)
+    }
+
+    /// Succeeds without a change if the znode exists. It must be neither sequential nor have a TTL.
+    #[doc(hidden)]
+    pub fn create_if_absent(&self, node: NewNode) -> Pending<()> {
+        let encode = |w: &mut Writer<'_>| Change::Create(node).encode(w, self.options());
+        self.submit_as((OpCode::Create, Extension::CreateIfNotExists.code()), None, encode, |_, _| Ok(()))
+    }
+
+    /// Deletes a subtree of at most `limit` znodes in one transaction.
+    #[doc(hidden)]
+    pub fn delete_tree(&self, path: &str, limit: usize) -> Pending<()> {
+        let encode = |w: &mut Writer<'_>| {
+            w.text(&self.options().server_path(path));
+            w.i32(i32::try_from(limit).unwrap_or(i32::MAX));
+        };
+        self.submit_as((OpCode::Delete, Extension::RemoveRecursive.code()), None, encode, |_, _| Ok(()))
+    }
+}
+
+fn page(r: &mut Reader<'_>, _: &Options) -> Result<ChildrenPage, Malformed> {
+    let (names, _parent) = (strings(r)?, r.stat()?);
+    let stats = (0..r.count()?.unwrap_or(0)).map(|_| Ok(Some(r.stat()?).filter(|stat| stat.data_length >= 0)));
+    let stats = stats.collect::<Result<_, Malformed>>()?;
+    for _ in 0..r.count()?.unwrap_or(0) {
+        r.buffer()?;
+    }
+    Ok(ChildrenPage { names, stats, has_more: r.bool()? })
+}
