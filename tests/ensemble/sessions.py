@@ -211,7 +211,7 @@ def clients_and_words_meet_local_sessions(cluster):
 
 
 @scenario(UPGRADING)
-def upgraded_sessions_survive_the_leader_and_local_ones_do_not(cluster):
+def upgraded_sessions_survive_the_leader_and_local_ones_only_with_their_connection(cluster):
     root = below(cluster, "survive")
     leader = cluster.leader()
     survivor = next(member for member in cluster.voters if member is not leader)
@@ -222,7 +222,12 @@ def upgraded_sessions_survive_the_leader_and_local_ones_do_not(cluster):
     cluster.wait_serving()
     upgraded.connect(survivor.address)
     expect(upgraded.exists(f"{root}/e").owner == upgraded.session, "the upgraded session's ephemeral")
-    expect(lost(local, survivor), "a local session outlived the role of its server")
+    try:
+        is_kept = local.exists(root) is not None
+    except OSError:
+        is_kept = False
+    expect(not is_kept or leader.kind == survivor.kind == "ringkeeper", f"{survivor} has kept a connection through the end of {leader}")
+    expect(lost(local, survivor) != is_kept, "a local session ends when its server disconnects its clients, and only then")
     leader.launch()
     wait_for(f"{leader} serves", leader.status, 40)
     leader.note_replay()

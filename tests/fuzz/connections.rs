@@ -6,7 +6,7 @@
 use super::Target;
 use super::generator::{Generator, join, split};
 use super::txns::RULES;
-use super::wire;
+use super::{extensions, wire};
 use ringkeeper::admin::Whitelist;
 use ringkeeper::base::{ConnId, Instant, Now, ShardId, WallMs, limits};
 use ringkeeper::codec::opcode::OpCode;
@@ -35,7 +35,7 @@ const HOLD_DISK: u8 = 243;
 const FREE_DISK: u8 = 244;
 
 fn make_words(rng: &mut Generator) -> Vec<u8> {
-    const WORDS: [&str; 22] = [
+    const WORDS: [&str; 28] = [
         "conf",
         "cons",
         "crst",
@@ -55,6 +55,12 @@ fn make_words(rng: &mut Generator) -> Vec<u8> {
         "wchp",
         "wchs",
         "\u{3}\u{2}\u{1}\0",
+        "apiv",
+        "ftfl",
+        "lgif",
+        "csnp",
+        "rqld",
+        "ydld",
         "none",
         "RUOK",
         "ruo",
@@ -84,15 +90,21 @@ fn make_streams(rng: &mut Generator) -> Vec<u8> {
             let greeting = wire::handshake(rng);
             framed(&mut stream, |w| w.0.extend_from_slice(&greeting));
         }
-        let is_bad = rng.one_in(3);
+        let (is_bad, is_wide) = (rng.one_in(3), !stream.is_empty() && rng.one_in(5));
+        if is_wide {
+            extensions::widen_handshake(&mut stream, rng);
+        }
         for _ in 0..rng.below(16) {
-            let mut request = wire::request(rng);
+            let mut request = if rng.one_in(4) { extensions::request(rng) } else { wire::request(rng) };
             if is_bad && rng.one_in(4) {
                 // Behind the length word as often as in it.
                 let mut body = request.split_off(4);
                 rng.mutate(&mut body, 2);
                 request = Vec::new();
                 framed(&mut request, |w| w.0.extend_from_slice(&body));
+            }
+            if is_wide {
+                extensions::widen(&mut request, rng);
             }
             stream.extend(request);
         }

@@ -16,6 +16,7 @@
 mod apache;
 mod connections;
 mod disk;
+mod extensions;
 mod generator;
 #[cfg(fuzzing)]
 mod guided;

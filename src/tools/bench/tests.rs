@@ -172,7 +172,7 @@ fn keys_are_created_in_multis_or_not_at_all() {
         let mirror = Mirror::start(None, 100, fault).unwrap();
         run_command(BenchCommand { args: args(&mirror, &["--workload", "read", "--keys", "25", "--keep"]), keys })
     };
-    let in_multis = KeyArgs { keys_per_multi: Some(10), zipfian: true, prepared: false };
+    let in_multis = KeyArgs { keys_per_multi: Some(10), zipfian: true, ..KeyArgs::default() };
     assert_eq!(run(Fault::None, in_multis.clone()), Ok(()));
     let message = run(Fault::FailedMulti(4), in_multis).unwrap_err();
     assert!(message.ends_with("k0000020 and the others of its multi: NoNode"), "{message}");

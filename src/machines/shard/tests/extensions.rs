@@ -1,6 +1,6 @@
 //! Read barriers, and the indexes of pages. `tests/ensemble/extensions.py` has the meaning of each operation.
 
-use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, ToReplica};
+use ringkeeper_state::mail::{Answer, Changes, Entry, Service, ToReplica};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Origin, ShardId, Xid};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::extension::{Details, Extension, Page};
