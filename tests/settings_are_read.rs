@@ -67,13 +67,13 @@ fn code_of(table: &str, key: &str) -> String {
 fn unread<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let (table, server) = (fs::read_to_string(src().join("config/keys.rs")).unwrap(), server_code(&src()));
     let read: Vec<&str> = fields(&server).filter_map(|(name, is_written)| (!is_written).then_some(name)).collect();
-    // These have no field: `history_bounds` reads them from the effective settings.
-    let by_name = fs::read_to_string(src().join("config/history.rs")).unwrap();
+    // Some have no field, and are read from the effective settings.
+    let is_read_by_name =
+        |key: &str| ["text", "value"].iter().any(|reader| server.contains(&format!("{reader}(\"{key}\")")));
     let is_unread = |key: &&str| {
         let code = code_of(&table, key);
         let written: Vec<&str> = fields(&code).filter_map(|(name, is_written)| is_written.then_some(name)).collect();
-        written.is_empty() && !by_name.contains(&format!("text(\"{key}\")"))
-            || written.iter().any(|name| !read.contains(name))
+        written.is_empty() && !is_read_by_name(key) || written.iter().any(|name| !read.contains(name))
     };
     keys.into_iter().filter(is_unread).collect()
 }

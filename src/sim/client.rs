@@ -38,6 +38,9 @@ pub struct Client {
     /// The client reads nothing.
     pub stuck: bool,
     pub closing: bool,
+    /// The handshake before the last one got no answer, so the ensemble may have seen both at once.
+    pub(crate) handshakes_overlap: bool,
+    awaits_welcome: bool,
     pub received: u64,
 }
 
@@ -69,6 +72,8 @@ impl Client {
             watches: Default::default(),
             stuck: false,
             closing: false,
+            handshakes_overlap: false,
+            awaits_welcome: false,
             received: 0,
         }
     }
@@ -76,6 +81,7 @@ impl Client {
     /// A new connection's first frame.
     pub fn hello(&mut self, timeout_ms: i32) -> Hello {
         self.state = ClientState::Handshake;
+        self.handshakes_overlap = std::mem::replace(&mut self.awaits_welcome, true);
         self.old = self.rng.chance(100);
         self.inbox.clear();
         self.asked.clear();
@@ -180,7 +186,7 @@ impl Client {
     }
 
     fn on_handshake_reply(&mut self, payload: &[u8]) -> ReadOutcome {
-        self.state = ClientState::Up;
+        (self.state, self.awaits_welcome) = (ClientState::Up, false);
         match Welcome::decode(payload, self.old) {
             Ok(welcome) if welcome.session != 0 => {
                 self.session = welcome.session;

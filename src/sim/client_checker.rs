@@ -359,7 +359,7 @@ impl ClientChecker {
                 }
                 let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
                 reads::check(&viewer, op, reply)?;
-                reads::arm(&viewer, &mut self.watches, op, reply.error);
+                reads::arm(&mut self.watches, op, reply.error);
                 Ok(())
             }
         }

@@ -159,12 +159,8 @@ fn shown_acl(node: &Node, ids: &[Id]) -> Vec<Acl> {
 }
 
 /// Sets the watch of a read (parity WA-11, WA-12).
-pub fn arm(viewer: &Viewer<'_>, watches: &mut Watches, op: &Op, error: i32) {
+pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
     match op {
-        Op::MultiRead(ops) => {
-            let found = ops.iter().filter(|op| !matches!(read_slot(viewer, op), Slot::Error(_)));
-            found.for_each(|op| arm(viewer, watches, op, 0));
-        }
         Op::GetData { path, watch: true } if error == 0 => watches.arm(path, Table::Data, Mode::Standard),
         Op::GetChildren { path, watch: true, .. } if error == 0 => watches.arm(path, Table::Child, Mode::Standard),
         Op::Exists { path, watch: true } if error == 0 || (error == NO_NODE && valid(path)) => {

@@ -44,7 +44,8 @@ def writes(client, root):
     client.create(root)
     same([call(client, *create(a)), client.set(a, b"mine").version, call(client, *create(a)), client.get(a)[0]], [a, 1, a, b"mine"])
     same([call(client, *create(f"{b}/x")), call(client, *create(b, flags=wire.SEQUENTIAL))], [k.NO_NODE, k.BAD_ARGUMENTS])
-    same([call(client, k.NOT_EXISTS, wire.path_version(*it)) for it in ((a, -1), (a, 1), (a, 0), (b, -1))], [k.NODE_EXISTS] * 2 + [None] * 2)
+    same([call(client, k.NOT_EXISTS, wire.path_version(*it)) for it in ((a, -1), (a, 1), (a, 0), (b, -1))],
+         [k.NODE_EXISTS] * 2 + [None] * 2)
     checks = k.check_stat(a), k.check_stat(a, 1, length=4, owner=0), k.check_stat(a, length=5), k.check_stat(a, 0), k.check_stat(b)
     same([call(client, *it) for it in checks], [None, None, k.BAD_VERSION, k.BAD_VERSION, k.NO_NODE])
     same([call(client, k.TRY_REMOVE, wire.path_version(*it)) for it in ((root, -1), (a, 0), (b, -1))], [None] * 3)
@@ -76,7 +77,8 @@ def writes(client, root):
 def reads(client, root):
     k.fill(client, root, ["p", "p/deep", "q"], b"value")
     client.create(f"{root}/e", flags=wire.EPHEMERAL)
-    same([sorted(call(client, *k.listing(root, kind))) for kind in (k.ALL, k.PERSISTENT, k.EPHEMERAL)], [["e", "p", "q"], ["p", "q"], ["e"]])
+    same([sorted(call(client, *k.listing(root, kind))) for kind in (k.ALL, k.PERSISTENT, k.EPHEMERAL)],
+         [["e", "p", "q"], ["p", "q"], ["e"]])
     stat, data = call(client, *k.listing(root, details=(1, 1)))["p"]
     same([stat.children, data, call(client, *k.listing(root, details=(0, 0)))["p"]], [1, b"value", (None, None)])
     same([call(client, *k.listing(root, 3)), call(client, *k.listing(f"{root}/no"))], [k.BAD_ARGUMENTS, k.NO_NODE])
@@ -84,12 +86,13 @@ def reads(client, root):
     same([[len(it) for it in trees], trees[2][-1]], [[0, 2, 4, 4], f"{root}/p/deep"])
     lists = [call(client, *k.options(root, limit)) for limit in (0, 2, 3, -1)]
     same([(len(children), more) for children, more in lists], [(3, False), (2, True), (3, False), (3, False)])
-    odd = k.options(root, version=2), k.options(root, flags=(0, 0, 0, 0, 1)), k.options(root, flags=(2, 0, 0, 0, 0)), k.options(root, flags=(1, 0, 0, 0, 1))
+    odd = k.options(root, version=2), *(k.options(root, flags=it) for it in ((0, 0, 0, 0, 1), (2, 0, 0, 0, 0), (1, 0, 0, 0, 1)))
     same([call(client, *it) for it in odd], [k.UNIMPLEMENTED] * 2 + [k.BAD_ARGUMENTS] * 2)
 
     client.events.clear()
     found = multi(client, (wire.EXISTS, wire.path_watch(f"{root}/z", True)), (wire.GET_DATA, wire.path_watch(f"{root}/q", True)),
-                  (wire.GET_CHILDREN2, wire.path_watch(f"{root}/p")), k.listing(root, k.EPHEMERAL, watch=True), k.page(root), op=wire.MULTI_READ)
+                  (wire.GET_CHILDREN2, wire.path_watch(f"{root}/p")), k.listing(root, k.EPHEMERAL, watch=True), k.page(root),
+                  op=wire.MULTI_READ)
     same([found[0], found[1][0], list(found[2]), list(found[3]), found[4]], [k.NO_NODE, b"value", ["deep"], ["e"], k.BAD_ARGUMENTS])
     client.create(f"{root}/z", b"secret")
     client.set(f"{root}/q", b"")
@@ -105,11 +108,19 @@ def reads(client, root):
 
 
 def announced(member):
-    for reads_flags, due in (False, wire.multi_header(-1, err=k.NO_NODE) + wire.int32(k.NO_NODE)), (True, wire.multi_header(4, err=k.NO_NODE)):
+    zookeepers, keepers = wire.multi_header(-1, err=k.NO_NODE) + wire.int32(k.NO_NODE), wire.multi_header(4, err=k.NO_NODE)
+    for reads_flags, due in (False, zookeepers), (True, keepers):
         with member.connect() as client:
             client.get("/keeper/feature_flags" if reads_flags else "/")
             _, reader = client.ask(wire.MULTI_READ, "", wire.multi((wire.GET_DATA, wire.path_watch("/none"))))
             same(reader.rest(), due + wire.multi_header(-1, True))
+    with member.connect() as client:
+        client.create("/watched")
+        for due in [], [(CHANGED, "/watched")]:
+            multi(client, (wire.GET_DATA, wire.path_watch("/watched", True)), op=wire.MULTI_READ)
+            client.set("/watched", b"")
+            client.get("/keeper/feature_flags")
+            same(client.wait_events(len(due)), due)
     with member.connect() as client:
         same([client.children("/").count("keeper"), client.exists("/keeper"), client.get("/keeper/api_version")[0]], [0, None, b"2"])
         same(sorted(client.children("/keeper")), ["api_version", "feature_flags", "max_request_size", "ringkeeper_features"])
@@ -173,7 +184,8 @@ def paging(member, other):
     due = sorted(names, key=str.encode)
     page = (servers.REPOSITORY / "deploy/manual/operations.md").read_text()
     for language, file, command in (("python", "pages.py", [servers.CACHE / "venv/bin/python"]),
-                                    ("java", "Pages.java", [*servers.JAVA_CLIENT, "-Dfile.encoding=UTF-8", "-cp", servers.classpath("apache39")])):
+                                    ("java", "Pages.java",
+                                     [*servers.JAVA_CLIENT, "-Dfile.encoding=UTF-8", "-cp", servers.classpath("apache39")])):
         (path := member.directory / file).write_text(re.search(f"```{language}\n(.*?)```", page, re.S)[1])
         printed = subprocess.run([*command, path, member.where, "/paged"], capture_output=True, text=True, check=True).stdout
         same([line for line in printed.splitlines() if line.endswith("é")], due)
@@ -197,7 +209,7 @@ def commands(member):
     for name in [*lists, *changes, "remove-recursive", "check-stat", "try-remove"]:
         counter = f"zk_op_count_{name.replace('-', '_')}"
         before = int(member.monitor()[counter])
-        bench = f"bench -s {member.where} -c 2 --keys 5 --warmup 0ms --duration 100ms --json -q --linearizable --extension {name} --workload"
+        bench = f"bench -s {member.where} -c2 --keys=5 --warmup 0ms --duration 100ms --json -q --linearizable --extension {name} --workload"
         told = json.loads(subprocess.check_output([BINARY, *bench.split(), "list" if name in lists else "write"]))
         expect(told["ops_per_s"] > 0 and int(member.monitor()[counter]) > before, f"{name}: {told}")
 

@@ -77,7 +77,7 @@ def kill_under_writers(cluster, javas, name):
     leader = cluster.leader()
     survivors = [member for member in cluster.members if member is not leader and member.kind == "ringkeeper"]
     writers = [KazooWriter(member, f"/{name}-{member.sid}") for member in survivors]
-    for java, member, writer in zip(javas, survivors, writers):
+    for java, member, writer in zip(javas, survivors, writers, strict=False):
         print(member.where, writer.path, file=java.stdin, flush=True)
         said(java, "writing")
     time.sleep(0.2)
@@ -85,7 +85,7 @@ def kill_under_writers(cluster, javas, name):
     cluster.leader()
     cluster.wait_serving()
     versions = [writer.version for writer in writers]
-    wait_for("writes go on", lambda: all(it.version > was + 16 or it.failed for it, was in zip(writers, versions)), 30)
+    wait_for("writes go on", lambda: all(it.version > was + 16 or it.failed for it, was in zip(writers, versions, strict=True)), 30)
     noticed = []
     for java in javas[:len(survivors)]:
         print(file=java.stdin, flush=True)

@@ -92,7 +92,8 @@ STEPS = [
     suite("folders", DEFAULT, "python3 tests/install/folders.py", "tools debian venv"),
     suite("past", DEFAULT, "python3 tests/ensemble/past.py", "debian venv"),
     suite("who", DEFAULT, "python3 tests/ensemble/who.py", "debian venv jars39"),
-    *(suite(name, DEFAULT, f"python3 tests/ensemble/{name}.py", "debian venv jars39") for name in ["extensions", "unnoticed", "linearizable"]),
+    *(suite(name, DEFAULT, f"python3 tests/ensemble/{name}.py", "debian venv jars39")
+      for name in ["extensions", "unnoticed", "linearizable"]),
     Step("unit", BOTH, tests=[cargo.UNIT]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation"], arguments=["no_seed_breaks_a_promise"],

@@ -41,7 +41,8 @@ def python() -> str:
 
 
 def counted(cluster: Cluster) -> dict[str, int]:
-    names = "filtered_list check_not_exists create_if_not_exists remove_recursive check_stat try_remove list_with_data list_recursive multi_read"
+    names = ("filtered_list check_not_exists create_if_not_exists remove_recursive check_stat try_remove "
+             "list_with_data list_recursive multi_read")
     told = [member.monitor() for member in cluster.awake()]
     keys = [*(f"op_count_{name}" for name in names.split()), "xid64_connection_count"]
     return {key: sum(int(it[f"zk_{key}"]) for it in told) for key in keys}

@@ -30,11 +30,12 @@ def reads(options: argparse.Namespace) -> None:
     os.sched_setaffinity(0, {0})
     with Cluster(["ringkeeper"] * 3, tick=CALM_TICK) as cluster:
         os.sched_setaffinity(0, {1})
-        bench = [servers.ringkeeper_binary(), "bench", "-s", cluster.hosts, *"--workload read -c 128 -k 16 --warmup 500ms --duration 2s --json -q".split()]
+        load = f"bench -s {cluster.hosts} --workload read -c 128 -k 16 --warmup 500ms --duration 2s --json -q"
+        bench = [servers.ringkeeper_binary(), *load.split()]
         rounds = [[json.loads(subprocess.check_output(bench + more))["ops_per_s"] for more in ([], ["--linearizable"])]
                   for _ in range(options.rounds)]
     ratios = sorted(certain / local for local, certain in rounds)
-    local, certain = (statistics.median(rates) for rates in zip(*rounds))
+    local, certain = (statistics.median(rates) for rates in zip(*rounds, strict=True))
     print(f"reads a second: {local:,.0f} local, {certain:,.0f} linearizable; "
           f"ratio {statistics.median(ratios):.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
 

@@ -17,13 +17,12 @@ use ringkeeper_wire::codec::{Reader, frame};
 
 use super::{Effects, Shard};
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Reads {
+    #[default]
     Local,
     /// The reads that begin in the first `cleared_bytes` of the input have had their barrier.
-    Linearizable {
-        cleared_bytes: u32,
-    },
+    Linearizable { cleared_bytes: u32 },
 }
 
 /// Each waiting connection is listed with the length of its input when it began to wait.
@@ -78,8 +77,8 @@ impl Shard {
     /// The client asks for it. That ends the visit: the requests behind it must take the other way.
     pub(super) fn make_linearizable(&mut self, conn: ConnId) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        if c.reads == Reads::Local && !self.settings.serves_from_start {
-            c.reads = Reads::Linearizable { cleared_bytes: 0 };
+        if c.extras.reads() == Reads::Local && !self.settings.serves_from_start {
+            c.extras.used().reads = Reads::Linearizable { cleared_bytes: 0 };
             self.defer(conn);
         }
     }
@@ -103,7 +102,7 @@ impl Shard {
             // A read-only server has no quorum to ask.
             self.turn_away(conn, out);
         } else if let Some(c) = self.conns.get_mut(conn) {
-            c.reads = Reads::Linearizable { cleared_bytes: cleared_bytes.saturating_sub(used as u32) };
+            c.extras.used().reads = Reads::Linearizable { cleared_bytes: cleared_bytes.saturating_sub(used as u32) };
             if must_wait {
                 c.is_stalled = true;
                 self.barriers.next.push((conn, (bytes.len() - used) as u32));
@@ -147,7 +146,7 @@ impl Shard {
         }
         for (conn, cleared_bytes) in std::mem::take(&mut self.barriers.asked) {
             let Some(c) = self.conns.get_mut(conn) else { continue };
-            (c.reads, c.is_stalled) = (Reads::Linearizable { cleared_bytes }, false);
+            (c.extras.used().reads, c.is_stalled) = (Reads::Linearizable { cleared_bytes }, false);
             self.budget.begin_visit();
             self.resume_input(conn, now, out);
             self.end_visit(conn);

@@ -71,8 +71,8 @@ impl TurnBudget {
     }
 
     /// How many further budgets the present visit has cost.
-    fn turns_overdrawn(&self) -> u32 {
-        u32::try_from(self.spent.saturating_sub(self.visit_end) / self.visit_max).unwrap_or(u32::MAX)
+    fn turns_overdrawn(&self) -> u16 {
+        u16::try_from(self.spent.saturating_sub(self.visit_end) / self.visit_max).unwrap_or(u16::MAX)
     }
 
     #[inline]

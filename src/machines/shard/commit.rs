@@ -11,6 +11,7 @@ use ringkeeper_wire::codec::request::RequestHeader;
 use ringkeeper_wire::codec::{Reader, Writer};
 
 use super::announced::AWAITS_KEEPER_WORD;
+use super::barrier::Reads;
 use super::conn::{Phase, Replies};
 use super::keeper_writes::keeper_reply;
 use super::liveness::needs_lease_check;
@@ -170,7 +171,10 @@ impl Shard {
         let (read_only, reads) = (self.read_only_field(old_client), self.usual_reads());
         let Some(c) = self.conns.get_mut(conn) else { return };
         let is_new = c.session == SessionId::NONE;
-        (c.phase, c.reads) = (Phase::Live, reads);
+        c.phase = Phase::Live;
+        if reads != Reads::Local {
+            c.extras.used().reads = reads;
+        }
         (c.session, c.timeout_ms) = (session, timeout_ms);
         let password = self.settings.passwords.of(session);
         c.welcome(&ConnectResponse { timeout_ms, session, password, read_only });

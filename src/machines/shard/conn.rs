@@ -16,6 +16,7 @@ use super::barrier::Reads;
 use super::liveness::{ConnLease, TouchSlot};
 use super::queue::{Pending, RequestQueue};
 use super::slices::Sliced;
+use super::wider_reads::FlagsRead;
 use crate::admin::Word;
 
 /// The phase of a connection. `grid.rs` shows what can happen in each.
@@ -66,13 +67,13 @@ pub struct Conn {
     /// The last visit ended before all requests were served.
     pub is_deferred: bool,
     /// How many turns the connection must skip, because a visit cost several budgets.
-    pub turns_to_skip: u32,
+    pub turns_to_skip: u16,
     pub peer: SocketAddr,
     pub session: SessionId,
     pub timeout_ms: i32,
     pub ids: AuthIds,
     /// The memory of the identities and of TLS, in bytes.
-    identity_and_tls_bytes: usize,
+    identity_and_tls_bytes: u32,
     pub tls: Tls,
     /// The state of the SASL exchange.
     pub sasl: Progress,
@@ -90,12 +91,40 @@ pub struct Conn {
     pub touch_slot: TouchSlot,
     /// `None`: the connection is served without a lease.
     pub lease: Option<Box<ConnLease>>,
-    pub reads: Reads,
-    /// The client has begun by reading Keeper's feature flags, as ClickHouse does.
-    pub expects_keeper: bool,
-    /// The client's xids have 64 bits. `input` is in ZooKeeper's form all the same.
-    pub wide: Option<Box<WideXids>>,
+    pub extras: Extras,
     pub stats: ConnStats,
+}
+
+/// What a connection uses beyond ZooKeeper's protocol. Boxed, because most use nothing.
+#[derive(Debug, Default)]
+pub struct Extras(Option<Box<UsedExtras>>);
+
+#[derive(Debug, Default)]
+pub struct UsedExtras {
+    pub reads: Reads,
+    pub flags_read: FlagsRead,
+    /// The client's xids have 64 bits. `input` is in ZooKeeper's form all the same.
+    pub wide: Option<WideXids>,
+}
+
+impl Extras {
+    pub fn used(&mut self) -> &mut UsedExtras {
+        self.0.get_or_insert_default()
+    }
+
+    #[inline]
+    pub fn reads(&self) -> Reads {
+        self.0.as_ref().map_or(Reads::Local, |used| used.reads)
+    }
+
+    pub fn flags_read(&self) -> FlagsRead {
+        self.0.as_ref().map_or(FlagsRead::Never, |used| used.flags_read)
+    }
+
+    #[inline]
+    pub fn wide(&mut self) -> Option<&mut WideXids> {
+        self.0.as_mut()?.wide.as_mut()
+    }
 }
 
 /// The numbers that `cons` shows and `crst` clears.
@@ -136,7 +165,7 @@ impl ConnStats {
 impl Conn {
     fn new(id: ConnId, peer: SocketAddr, now: Now) -> Conn {
         let ip = Id::new("ip", &java_address(peer.ip()));
-        let identity_and_tls_bytes = id_bytes(&ip);
+        let identity_and_tls_bytes = id_bytes(&ip) as u32;
         Conn {
             id,
             phase: Phase::Accepted,
@@ -161,9 +190,7 @@ impl Conn {
             last_active: now.mono,
             touch_slot: TouchSlot::default(),
             lease: None,
-            reads: Reads::Local,
-            expects_keeper: false,
-            wide: None,
+            extras: Extras::default(),
             stats: ConnStats::new(now.wall),
         }
     }
@@ -171,7 +198,7 @@ impl Conn {
     /// Answers the handshake.
     pub fn welcome(&mut self, response: &ConnectResponse) {
         response.encode(&mut self.output);
-        if let Some(wide) = &mut self.wide {
+        if let Some(wide) = self.extras.wide() {
             wide.on_welcome(&mut self.output);
         }
     }
@@ -179,21 +206,21 @@ impl Conn {
     /// Adds an identity unless it is there already (parity A-48).
     pub fn add_id(&mut self, id: Id) {
         if !self.ids.contains(&id) {
-            self.identity_and_tls_bytes += id_bytes(&id);
+            self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add(id_bytes(&id) as u32);
             self.ids = self.ids.iter().cloned().chain([id]).collect();
         }
     }
 
     /// Changes the counted memory of its TLS by `change` bytes.
     pub fn add_tls_bytes(&mut self, change: isize) {
-        self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add_signed(change);
+        self.identity_and_tls_bytes = self.identity_and_tls_bytes.saturating_add_signed(change as i32);
     }
 
     /// The memory of its buffers, identities and TLS, in bytes. Its watches and its waiting requests are counted
     /// elsewhere.
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
-        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes + sliced
+        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced
     }
 
     /// Whether its memory has changed since it was last counted.

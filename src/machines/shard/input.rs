@@ -31,7 +31,7 @@ fn keeper_write(code: i32) -> Option<Extension> {
 impl Shard {
     /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.reads)) {
+        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.reads())) {
             Some((Phase::Live, true, _)) if self.close_if_lease_expired(conn, now, out) => 0,
             Some((Phase::Live, _, Reads::Local)) => self.take_requests(conn, bytes, now, out),
             Some((Phase::Live, _, Reads::Linearizable { cleared_bytes })) => {
@@ -69,7 +69,7 @@ impl Shard {
             Ok(Hello::Wide(payload, used)) => {
                 self.metrics.count_extra(Extra::WideConnections);
                 let Some(c) = self.conns.get_mut(conn) else { return 0 };
-                c.wide.get_or_insert_default().narrow(&bytes[used..], &mut c.input);
+                c.extras.used().wide.get_or_insert_default().narrow(&bytes[used..], &mut c.input);
                 self.on_handshake(conn, &payload, now, out);
                 return bytes.len();
             }

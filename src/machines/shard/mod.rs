@@ -229,7 +229,7 @@ impl Shard {
         c.last_active = now.mono;
         self.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.budget.begin_visit();
-        if let Some(wide) = &mut c.wide {
+        if let Some(wide) = c.extras.wide() {
             wide.narrow(bytes, &mut c.input);
             self.resume_input(conn, now, out);
         } else if c.input.is_empty() {
@@ -336,7 +336,7 @@ impl Shard {
         match self.conns.get_mut(conn) {
             Some(c) => {
                 c.is_dirty = false;
-                if let Some(wide) = &mut c.wide {
+                if let Some(wide) = c.extras.wide() {
                     wide.widen(&mut c.output);
                 }
                 &mut c.output
@@ -359,7 +359,7 @@ impl Shard {
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         c.last_active = now.mono;
-        if let Some(wide) = &mut c.wide {
+        if let Some(wide) = c.extras.wide() {
             wide.on_sent(c.output.len());
         }
         if !c.output.is_empty() {

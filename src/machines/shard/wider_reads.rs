@@ -62,12 +62,24 @@ pub fn write_list(w: &mut Writer<'_>, children: &[Child<'_>], parent: &Stat, sha
     }
 }
 
+/// When a connection has read Keeper's feature flags. That tells whose multiRead its client expects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum FlagsRead {
+    #[default]
+    Never,
+    /// Behind other requests, as somebody who browses the tree does.
+    Later,
+    /// As ClickHouse does.
+    First,
+}
+
 /// The reads of one request.
 struct Reading<'a> {
     view: View<'a>,
     announcements: Announcements,
     conn: ConnId,
-    expects_keeper: bool,
+    flags_read: FlagsRead,
+    sets_watches: bool,
     watches: &'a mut WatchTable,
     allowance: &'a AllowanceShare,
     metrics: &'a mut Metrics,
@@ -90,14 +102,19 @@ impl<'a> Reading<'a> {
     }
 
     fn arm(&mut self, is_wanted: bool, path: &str, mode: Mode) -> Result<(), ErrorCode> {
-        if is_wanted { self.allowance.arm(self.watches, self.metrics, self.conn, key(path), mode) } else { Ok(()) }
+        if !is_wanted || !self.sets_watches {
+            return Ok(());
+        }
+        self.allowance.arm(self.watches, self.metrics, self.conn, key(path), mode)
     }
 
     /// Each read fails alone (parity MU-08, MU-11). ZooKeeper's clients and ClickHouse each fail at the other's form of
     /// an error.
     fn multi(&mut self, w: &mut Writer<'_>, ops: &[(i32, Read<'_>)]) -> Result<(), ErrorCode> {
         let is_zookeepers = |code: &i32| matches!(OpCode::from_i32(*code), Some(OpCode::GetData | OpCode::GetChildren));
-        let as_keeper = self.expects_keeper || !ops.iter().all(|(code, _)| is_zookeepers(code));
+        let as_keeper = self.flags_read == FlagsRead::First || !ops.iter().all(|(code, _)| is_zookeepers(code));
+        // ZooKeeper ignores the watch flag here (parity MU-05), but a client that has seen MULTI_WATCHES relies on it.
+        self.sets_watches = as_keeper || self.flags_read != FlagsRead::Never;
         for (code, read) in ops {
             self.check_bounds(w.0.len())?;
             Extension::from_i32(*code).into_iter().for_each(|extension| self.metrics.count_extra(extension));
@@ -287,7 +304,9 @@ impl Shard {
         if matches!(read, Read::GetData { path, .. } if path == announced::FEATURE_FLAGS)
             && let Some(c) = self.conns.get_mut(conn)
         {
-            c.expects_keeper |= matches!(c.stats.last_op, None | Some(OpCode::CreateSession | OpCode::Ping));
+            let is_first = matches!(c.stats.last_op, None | Some(OpCode::CreateSession | OpCode::Ping));
+            c.extras.used().flags_read =
+                c.extras.flags_read().max(if is_first { FlagsRead::First } else { FlagsRead::Later });
         }
         self.serve_reading(conn, meta, now, out, |reading, w| reading.one(w, read));
     }
@@ -309,7 +328,8 @@ impl Shard {
             view,
             announcements,
             conn,
-            expects_keeper: c.expects_keeper,
+            flags_read: c.extras.flags_read(),
+            sets_watches: true,
             watches,
             allowance,
             metrics,

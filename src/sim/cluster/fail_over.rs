@@ -68,8 +68,8 @@ impl<M: Machine> Cluster<M> {
             }
             let opened_ms = self.history.commits.model.session(client.session).unwrap_or(i32::MAX);
             let is_open = link.at_server && !link.severed && !link.closing && link.checker.phase == ConnPhase::Live;
-            // One that has just come may have overlapped with an earlier handshake, which leaves its move in doubt.
-            let has_settled = client.asked.is_empty() && self.members[member].votes;
+            // Overlapping handshakes leave the session's last move in doubt.
+            let has_settled = client.asked.is_empty() && !client.handshakes_overlap && self.members[member].votes;
             links.extend((is_open && has_settled && client.timeout_ms.min(opened_ms) >= 800).then_some(id));
             let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
             self.ask(number, vec![write(), sync, write(), read, write()]);

@@ -171,5 +171,5 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
     }
     rig.sent_raw(link);
     rig.receive(link, &Terms::default().question());
-    assert_eq!(rig.sent(link), [Terms::default().answer()]);
+    assert_eq!(rig.sent(link), [Terms { logs_moves: true, has_keeper_writes: true, ..Terms::default() }.answer()]);
 }

@@ -355,6 +355,8 @@ fn local_sessions_end_with_the_role_and_upgraded_ones_do_not() {
     members.submit(FOLLOWER, upgraded, 1, OpCode::Create, create("/e", 1));
     members.run(100);
     members.part();
+    assert!(!members.replicas[FOLLOWER].member().clients().local().is_empty(), "while an election may come");
+    members.run(ringkeeper_wire::base::limits::ELECTION_HOLD_MS + 100);
     assert!(members.replicas[FOLLOWER].member().clients().local().is_empty());
     members.join();
     members.run(5000);

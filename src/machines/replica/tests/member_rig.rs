@@ -52,7 +52,7 @@ pub fn opening(zxid: Zxid, session: SessionId) -> Bytes {
 }
 
 pub fn is_lease_request(packet: &Packet) -> bool {
-    packet.kind == PacketKind::Revalidate && packet.data.as_deref().and_then(Terms::of_question).is_some()
+    packet.data.as_deref().and_then(Terms::of_question).is_some_and(|terms| terms.question() == *packet)
 }
 
 pub fn kinds(packets: &[Packet]) -> Vec<(PacketKind, i64)> {

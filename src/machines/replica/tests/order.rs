@@ -58,7 +58,7 @@ fn a_commit_in_front_of_uptodate_belongs_to_the_synchronization() {
     members.release(FOLLOWER);
     members.served(FOLLOWER);
     members.release(LEADER);
-    assert_eq!(members.served(FOLLOWER), [Service::Everybody]);
+    assert_eq!(members.served(FOLLOWER), [Service::Nobody, Service::Everybody], "no election has begun the next epoch");
     write(&mut members, 3);
     let follower = &members.replicas[FOLLOWER];
     assert_eq!(follower.last_committed(), members.replicas[LEADER].last_committed());

@@ -254,8 +254,7 @@ fn a_multi_read_answers_each_part() {
     assert_eq!(reader.i32(), Ok(-101));
     assert_eq!(next(&mut reader), (-1, true, -1));
     assert!(reader.is_empty());
-    let watched = ["/a", "/", "/none"].map(|path| rig.shard.watches.is_watching(conn.slot, path));
-    assert_eq!(watched, [true, true, false], "each part sets its watch as if it came alone");
+    assert!(rig.shard.watches.is_empty(), "parts of a multiRead set no watch");
 }
 
 #[test]
