@@ -73,10 +73,20 @@ impl Names {
         self.places.push(start..self.text.len());
     }
 
-    /// How many names contain `filter`, and a page of them.
-    fn page(&self, filter: &str, offset: usize, reverse: bool) -> (usize, Vec<String>) {
-        let count = self.places.len();
-        let name = |at: usize| &self.text[self.places[if reverse { count - 1 - at } else { at }].clone()];
+    /// The names that follow `after` in the order that is asked for. All follow the empty name.
+    fn behind(&self, after: &str, reverse: bool) -> &[Range<usize>] {
+        let name = |place: &Range<usize>| &self.text[place.clone()];
+        match reverse && !after.is_empty() {
+            true => &self.places[..self.places.partition_point(|place| name(place) < after)],
+            false => &self.places[self.places.partition_point(|place| name(place) <= after)..],
+        }
+    }
+
+    /// How many names follow `after` and contain `filter`, and a page of them.
+    fn page(&self, after: &str, filter: &str, offset: usize, reverse: bool) -> (usize, Vec<String>) {
+        let places = self.behind(after, reverse);
+        let count = places.len();
+        let name = |at: usize| &self.text[places[if reverse { count - 1 - at } else { at }].clone()];
         if filter.is_empty() {
             return (count, (offset..count).take(PAGE).map(name).map(str::to_owned).collect());
         }
@@ -116,12 +126,13 @@ async fn list(console: &Console, parent: &ZnodeInfo) -> Result<Names, Failure> {
 #[serde(default)]
 pub(super) struct Page {
     path: String,
+    after: String,
     filter: String,
     offset: usize,
     reverse: bool,
 }
 
-pub(super) async fn children(user: User, Query(Page { path, filter, offset, reverse }): Query<Page>) -> Answer {
+pub(super) async fn children(user: User, Query(Page { path, after, filter, offset, reverse }): Query<Page>) -> Answer {
     let (console, parent) = (&user.console, user.read(&path).await?);
     let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
         Arc::new(list(console, &parent).await?)
@@ -133,7 +144,7 @@ pub(super) async fn children(user: User, Query(Page { path, filter, offset, reve
             .get_or_revalidate((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent))
             .await?
     };
-    let ((total, page), filter) = compute(move || (names.page(&filter, offset, reverse), filter)).await;
+    let ((total, page), filter) = compute(move || (names.page(&after, &filter, offset, reverse), filter)).await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
     let infos: Vec<_> =
         console.slice(0, move |shard| paths.iter().map(|path| shard.tree().info(path)).collect()).await?;

@@ -143,6 +143,9 @@ def three_hundred_thousand_children(_, browser):
         expect(rows.locator(".name")).to_have_text([f"n12345{digit}" for digit in range(10)])
         zk.delete("/big/n123450")
         expect(rows).to_have_count(9)
+        for reverse, first, total in ("false", "n123451", 176_549), ("true", "n123449", 123_450):
+            told = api(server, "children", path="/big", after="n123450", reverse=reverse)[1]
+            assert (told["rows"][0]["name"], told["total"]) == (first, total)
         search(page, "n299999", "Names")
         expect(page.get_by_role("status")).to_have_text("Searched 299,999 znodes")
         expect(page.locator("td a")).to_have_text(["/big/n299999"])

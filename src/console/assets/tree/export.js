@@ -10,15 +10,15 @@ import { download, fromBase64, toText } from './value.js';
 const ZNODES_MAX = 5000;
 const BYTES_MAX = 5e7;
 
-/** @param {string} path */
+/** Each page begins behind a name, so no child is missed while others come and go. @param {string} path */
 async function childrenOf(path) {
   const names = new Set();
-  for (let offset = 0; ; ) {
+  for (let after = ''; ; ) {
     /** @type {{ rows: { name: string }[], total: number }} */
-    const { rows, total } = await get('children', { path, offset });
+    const { rows, total } = await get('children', { path, after });
     rows.forEach(it => names.add(it.name));
-    offset += rows.length;
-    if (offset >= total || rows.length === 0) return names;
+    if (rows.length === total || names.size > ZNODES_MAX) return names;
+    after = rows[rows.length - 1].name;
   }
 }
 
