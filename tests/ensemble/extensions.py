@@ -189,7 +189,9 @@ def paging(member, other):
         (path := member.directory / file).write_text(re.search(f"```{language}\n(.*?)```", page, re.S)[1])
         printed = subprocess.run([*command, path, member.where, "/paged"], capture_output=True, text=True, check=True).stdout
         same([line for line in printed.splitlines() if line.endswith("é")], due)
+    before = int(member.monitor()["zk_op_count_children_page"])
     same(shell(member, "ls", "/paged").stdout.split(), due)
+    expect(int(member.monitor()["zk_op_count_children_page"]) > before, "the shell asks for pages")
     same(shell(member, "ls", "/paged", "--after", due[7], "-n", "3").stdout.split(), due[8:11])
 
 

@@ -83,20 +83,33 @@ impl Shard {
         }
     }
 
-    /// As `take_requests`, up to the first read that has not had its barrier.
-    pub(super) fn take_linearizable(
-        &mut self,
-        conn: ConnId,
-        bytes: &[u8],
-        cleared_bytes: u32,
-        now: Now,
-        out: &mut Effects,
-    ) -> usize {
-        let first_read = self.first_read(bytes, cleared_bytes as usize);
+    fn cleared_bytes(&self, conn: ConnId) -> Option<u32> {
+        match self.conns.get(conn)?.extras.reads() {
+            Reads::Local => None,
+            Reads::Linearizable { cleared_bytes } => Some(cleared_bytes),
+        }
+    }
+
+    /// Where the first read begins that needs a barrier and has not had it.
+    #[inline(never)]
+    pub(super) fn first_uncleared_read(&mut self, conn: ConnId, bytes: &[u8]) -> Option<usize> {
+        let cleared_bytes = self.cleared_bytes(conn)?;
         if cleared_bytes > 0 {
             self.prefetch(bytes);
         }
-        let used = self.take_requests(conn, &bytes[..first_read.unwrap_or(bytes.len())], now, out);
+        self.first_read(bytes, cleared_bytes as usize)
+    }
+
+    /// `used` of `offered` bytes have been taken. If `first_read` is next, it waits for a barrier.
+    #[inline(never)]
+    pub(super) fn on_taken(
+        &mut self,
+        conn: ConnId,
+        (used, offered): (usize, usize),
+        first_read: Option<usize>,
+        out: &mut Effects,
+    ) {
+        let Some(cleared_bytes) = self.cleared_bytes(conn) else { return };
         let must_wait = first_read == Some(used) && self.conns.get(conn).is_some_and(|c| self.may_take(c));
         if must_wait && self.service != Service::Everybody {
             // A read-only server has no quorum to ask.
@@ -105,10 +118,9 @@ impl Shard {
             c.extras.used().reads = Reads::Linearizable { cleared_bytes: cleared_bytes.saturating_sub(used as u32) };
             if must_wait {
                 c.is_stalled = true;
-                self.barriers.next.push((conn, (bytes.len() - used) as u32));
+                self.barriers.next.push((conn, (offered - used) as u32));
             }
         }
-        used
     }
 
     /// Where the first whole read behind `from` begins.

@@ -13,7 +13,7 @@ use ringkeeper_wire::codec::{Reader, Writer};
 use super::announced::AWAITS_KEEPER_WORD;
 use super::barrier::Reads;
 use super::conn::{Phase, Replies};
-use super::keeper_writes::keeper_reply;
+use super::keeper_writes::write_keeper_reply;
 use super::liveness::needs_lease_check;
 use super::queue::{Form, Pending, Submitted};
 use super::serve::RequestMeta;
@@ -202,7 +202,7 @@ impl Shard {
     fn on_reply(
         &mut self,
         conn: ConnId,
-        (xid, error, body): (Xid, Option<ErrorCode>, &Body),
+        (xid, mut error, body): (Xid, Option<ErrorCode>, &Body),
         entry: &Entry,
         now: Now,
         out: &mut Effects,
@@ -213,25 +213,21 @@ impl Shard {
             panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
         };
         assert_eq!(xid, expected, "replies come in the order of the requests");
-        let keepers;
-        let (error, body) = match form {
-            Form::Plain => (error, body),
-            _ => {
-                keepers = keeper_reply(&mut self.keeper_requests, conn, form, (error, body));
-                (keepers.0, &keepers.1)
-            }
-        };
         let start = c.output.len();
-        reply::reply(&mut c.output, xid, applied, error, |w| match body {
-            Body::None | Body::Refused(_) => {}
-            Body::Path(node) => write_path(w, node),
-            Body::PathStat(node) => {
-                write_path(w, node);
-                w.stat(&self.tree.stat_of(node));
-            }
-            Body::Stat => w.stat(&self.tree.stat_of(written(&entry.changes).expect("a write has changed a znode"))),
-            Body::Encoded(bytes) => w.0.extend_from_slice(bytes),
-        });
+        if form != Form::Plain {
+            error = write_keeper_reply(&mut self.keeper_requests, c, (xid, applied, form), (error, body));
+        } else {
+            reply::reply(&mut c.output, xid, applied, error, |w| match body {
+                Body::None | Body::Refused(_) => {}
+                Body::Path(node) => write_path(w, node),
+                Body::PathStat(node) => {
+                    write_path(w, node);
+                    w.stat(&self.tree.stat_of(node));
+                }
+                Body::Stat => w.stat(&self.tree.stat_of(written(&entry.changes).expect("a write has changed a znode"))),
+                Body::Encoded(bytes) => w.0.extend_from_slice(bytes),
+            });
+        }
         let reply_bytes = c.output.len() - start;
         c.replies = Replies::Replicated;
         self.outstanding.remove(bytes as usize);

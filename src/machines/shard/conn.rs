@@ -113,6 +113,10 @@ impl Extras {
     }
 
     #[inline]
+    pub fn are_used(&self) -> bool {
+        self.0.is_some()
+    }
+
     pub fn reads(&self) -> Reads {
         self.0.as_ref().map_or(Reads::Local, |used| used.reads)
     }
@@ -203,6 +207,16 @@ impl Conn {
         }
     }
 
+    /// The output, with the xids that the client has sent.
+    #[cold]
+    #[inline(never)]
+    pub fn widened_output(&mut self) -> &mut Vec<u8> {
+        if let Some(wide) = self.extras.wide() {
+            wide.widen(&mut self.output);
+        }
+        &mut self.output
+    }
+
     /// Adds an identity unless it is there already (parity A-48).
     pub fn add_id(&mut self, id: Id) {
         if !self.ids.contains(&id) {
@@ -218,6 +232,7 @@ impl Conn {
 
     /// The memory of its buffers, identities and TLS, in bytes. Its watches and its waiting requests are counted
     /// elsewhere.
+    #[inline]
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
         self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced

@@ -11,7 +11,6 @@ use ringkeeper_wire::codec::request::{ConnectRequest, PlainRead, Request, Reques
 use ringkeeper_wire::codec::wide::Hello;
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
-use super::barrier::Reads;
 use super::conn::Phase;
 use super::liveness::{ConnLease, needs_lease_check};
 use super::queue::{Form, Pending, Submitted};
@@ -31,11 +30,16 @@ fn keeper_write(code: i32) -> Option<Extension> {
 impl Shard {
     /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.reads())) {
+        match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.are_used())) {
             Some((Phase::Live, true, _)) if self.close_if_lease_expired(conn, now, out) => 0,
-            Some((Phase::Live, _, Reads::Local)) => self.take_requests(conn, bytes, now, out),
-            Some((Phase::Live, _, Reads::Linearizable { cleared_bytes })) => {
-                self.take_linearizable(conn, bytes, cleared_bytes, now, out)
+            Some((Phase::Live, _, has_extras)) => {
+                // One call of `take_requests`, so that it is inlined.
+                let first_read = if has_extras { self.first_uncleared_read(conn, bytes) } else { None };
+                let used = self.take_requests(conn, &bytes[..first_read.unwrap_or(bytes.len())], now, out);
+                if has_extras {
+                    self.on_taken(conn, (used, bytes.len()), first_read, out);
+                }
+                used
             }
             Some((Phase::Accepted, ..)) if !bytes.is_empty() => self.on_first_bytes(conn, bytes, now, out),
             _ => 0,
@@ -98,7 +102,7 @@ impl Shard {
     }
 
     /// Takes the requests of a live session, until one of them has to wait.
-    pub(super) fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+    fn take_requests(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         let mut at = 0;
         let throttled_since = self.conns.get(conn).and_then(|c| c.queue.throttled_since());
         let is_late = self.is_late(throttled_since, now.mono);
@@ -331,12 +335,8 @@ impl Shard {
             return self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out);
         }
         match goes {
-            Some(OpCode::Multi) => match self.form_of_multi(record.clone()) {
-                Some(form) => self.submit(conn, (header.xid, OpCode::Multi, form), payload, now, out),
-                None if is_first => self.serve(conn, header, record, now.mono, now, out),
-                None => self.enqueue_local(conn, op, payload, now),
-            },
-            Some(op) if is_ordered(op, record.clone()) => {
+            Some(OpCode::Multi) if self.submit_multi(conn, header.xid, record.clone(), payload, now, out) => {}
+            Some(op) if op != OpCode::Multi && is_ordered(op, record.clone()) => {
                 self.submit(conn, (header.xid, op, Form::Plain), payload, now, out)
             }
             None if op.is_none() && keeper_write(header.op).is_some() => match keeper_write(header.op) {
@@ -359,7 +359,7 @@ impl Shard {
         c.queue.push(Pending::local(payload, cost, 0, now.mono));
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn submit(
         &mut self,
         conn: ConnId,

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use ringkeeper_state::mail::Body;
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid};
 use ringkeeper_wire::codec::extension::{self, Done, Extension, Write};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{RequestHeader, multi_fault};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
+use super::conn::Conn;
 use super::queue::Form;
 use super::{Effects, Shard};
 
@@ -18,9 +19,23 @@ use super::{Effects, Shard};
 pub type KeeperRequests = BTreeMap<ConnId, VecDeque<Bytes>>;
 
 impl Shard {
-    /// How a multi is answered. `None`: it gets no zxid, as in ZooKeeper.
-    #[inline]
-    pub(super) fn form_of_multi(&mut self, record: Reader<'_>) -> Option<Form> {
+    /// False: the multi gets no zxid, as in ZooKeeper, and is left to the caller.
+    #[inline(never)]
+    pub(super) fn submit_multi(
+        &mut self,
+        conn: ConnId,
+        xid: Xid,
+        record: Reader<'_>,
+        payload: &[u8],
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
+        self.form_of_multi(record)
+            .map(|form| self.submit(conn, (xid, OpCode::Multi, form), payload, now, out))
+            .is_some()
+    }
+
+    fn form_of_multi(&mut self, record: Reader<'_>) -> Option<Form> {
         match multi_fault(record.clone()) {
             None => Some(Form::Plain),
             Some(Malformed::NULL_ACL) => None,
@@ -35,6 +50,7 @@ impl Shard {
     }
 
     /// One of Keeper's writes has come alone.
+    #[inline(never)]
     pub(super) fn submit_alone(
         &mut self,
         conn: ConnId,
@@ -54,9 +70,25 @@ impl Shard {
     }
 }
 
-/// The reply to the connection's oldest request in `requests`, from the replica's.
+/// Writes the reply to the connection's oldest request in `requests`. Returns its error.
 #[cold]
-pub fn keeper_reply(
+#[inline(never)]
+pub fn write_keeper_reply(
+    requests: &mut KeeperRequests,
+    c: &mut Conn,
+    (xid, applied, form): (Xid, Zxid, Form),
+    replicas: (Option<ErrorCode>, &Body),
+) -> Option<ErrorCode> {
+    let (error, body) = keeper_reply(requests, c.id, form, replicas);
+    reply::reply(&mut c.output, xid, applied, error, |w| {
+        if let Body::Encoded(bytes) = &body {
+            w.0.extend_from_slice(bytes);
+        }
+    });
+    error
+}
+
+fn keeper_reply(
     requests: &mut KeeperRequests,
     conn: ConnId,
     form: Form,

@@ -336,10 +336,7 @@ impl Shard {
         match self.conns.get_mut(conn) {
             Some(c) => {
                 c.is_dirty = false;
-                if let Some(wide) = c.extras.wide() {
-                    wide.widen(&mut c.output);
-                }
-                &mut c.output
+                if c.extras.are_used() { c.widened_output() } else { &mut c.output }
             }
             None => {
                 self.no_output.clear();

@@ -102,29 +102,13 @@ impl Shard {
             return self.close_for_fault(conn, "unsupported operation", now, out);
         };
         let meta = RequestMeta { xid: header.xid, op, arrived };
-        match op {
-            OpCode::MultiRead => self.serve_multi_read(conn, &meta, record, now, out),
-            _ => self.serve_request(conn, &meta, &Request::decode(op, record), now, out),
+        if op == OpCode::MultiRead {
+            return self.serve_multi_read(conn, &meta, record, now, out);
         }
-    }
-
-    #[inline]
-    pub(super) fn serve_request(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        request: &Result<Request<'_>, Malformed>,
-        now: Now,
-        out: &mut Effects,
-    ) {
+        let (meta, request) = (&meta, &Request::decode(op, record));
         match self.answer(conn, meta, request) {
-            Served::Now { bytes, error: Some(ErrorCode::NoNode) } => {
-                let Some(read) = request.as_ref().ok().and_then(Shard::as_announced) else {
-                    return self.finish_request(conn, meta, bytes, Some(ErrorCode::NoNode), now, out);
-                };
-                self.conns.get_mut(conn).into_iter().for_each(|c| c.output.truncate(c.output.len() - bytes));
-                self.serve_read(conn, meta, &read, now, out);
-            }
+            Served::Now { bytes, error: Some(ErrorCode::NoNode) }
+                if self.serve_announced(conn, (meta, request), bytes, now, out) => {}
             Served::Now { bytes, error } => self.finish_request(conn, meta, bytes, error, now, out),
             Served::InSlices => {
                 self.serve_slice(conn, now, out);

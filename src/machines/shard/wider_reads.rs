@@ -238,6 +238,7 @@ fn error_of(malformed: Malformed) -> ErrorCode {
 
 impl Shard {
     /// Answers a multiRead.
+    #[inline(never)]
     pub(super) fn serve_multi_read(
         &mut self,
         conn: ConnId,
@@ -251,28 +252,30 @@ impl Shard {
     }
 
     /// Answers a read that ZooKeeper does not have. To the usual metrics it is a getChildren2.
+    #[inline(never)]
     pub(super) fn serve_extension(
         &mut self,
         conn: ConnId,
         (extension, header, arrived): (Extension, RequestHeader, Instant),
-        mut record: Reader<'_>,
+        record: Reader<'_>,
         now: Now,
         out: &mut Effects,
     ) {
         self.metrics.count_extra(extension);
         let meta = RequestMeta { xid: header.xid, op: OpCode::GetChildren2, arrived };
-        match Read::decode(extension.code(), &mut record).map_err(error_of) {
+        match Read::decode(extension.code(), &mut record.clone()).map_err(error_of) {
             Ok(Read::Page(page)) => self.serve_page(conn, meta, page, now, out),
             // ClickHouse lists every znode in this way, however many children it has.
-            Ok(Read::List(List { path, watch, filter: Filter::All, form: ListForm::ParentStat, .. })) => {
-                self.serve_request(conn, &meta, &Ok(Request::GetChildren { path, watch, with_stat: true }), now, out);
+            Ok(Read::List(List { filter: Filter::All, form: ListForm::ParentStat, .. })) => {
+                // The record begins as that of a getChildren2.
+                self.serve(conn, RequestHeader { op: meta.op.code(), ..header }, record, arrived, now, out);
             }
             read => self.serve_reading(conn, &meta, now, out, |reading, w| reading.one(w, &read?)),
         }
     }
 
     /// The read of an announced znode that this request is, if it has found no real one.
-    pub(super) fn as_announced<'a>(request: &Request<'a>) -> Option<Read<'a>> {
+    fn as_announced<'a>(request: &Request<'a>) -> Option<Read<'a>> {
         let is_announced = |path: &str| Announcements::children(path).is_some();
         Some(match *request {
             Request::Exists { ref path, watch } if is_announced(path) => Read::Exists { path: path.clone(), watch },
@@ -293,14 +296,18 @@ impl Shard {
         })
     }
 
-    pub(super) fn serve_read(
+    /// A request has got NoNode, in a reply of `bytes`. If it is about an announced znode, that reply is replaced.
+    #[inline(never)]
+    pub(super) fn serve_announced(
         &mut self,
         conn: ConnId,
-        meta: &RequestMeta,
-        read: &Read<'_>,
+        (meta, request): (&RequestMeta, &Result<Request<'_>, Malformed>),
+        bytes: usize,
         now: Now,
         out: &mut Effects,
-    ) {
+    ) -> bool {
+        let Some(read) = &request.as_ref().ok().and_then(Shard::as_announced) else { return false };
+        self.conns.get_mut(conn).into_iter().for_each(|c| c.output.truncate(c.output.len() - bytes));
         if matches!(read, Read::GetData { path, .. } if path == announced::FEATURE_FLAGS)
             && let Some(c) = self.conns.get_mut(conn)
         {
@@ -309,6 +316,7 @@ impl Shard {
                 c.extras.flags_read().max(if is_first { FlagsRead::First } else { FlagsRead::Later });
         }
         self.serve_reading(conn, meta, now, out, |reading, w| reading.one(w, read));
+        true
     }
 
     fn serve_reading(

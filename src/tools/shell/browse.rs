@@ -20,6 +20,9 @@ use super::{paths, signals, text};
 /// Colours cost a request for each child, so a longer list has none.
 const COLOURED_MAX: usize = 500;
 
+/// Up to here one getChildren will do, which shows one moment and passes any proxy.
+const UNPAGED_MAX: i32 = 1000;
+
 #[derive(Debug, Args)]
 pub struct Ls {
     #[arg(default_value = ".")]
@@ -64,7 +67,7 @@ pub fn ls(shell: &Shell, args: &Ls) -> Outcome {
 
 fn children(shell: &Shell, path: &str, args: &Ls) -> Outcome<Vec<Listed>> {
     let client = shell.client()?;
-    if client.abilities().at(path)?.has_pages {
+    if client.stat(path, false).wait().at(path)?.num_children > UNPAGED_MAX && client.abilities().at(path)?.has_pages {
         let stat = args.long || args.time || shell.out().format == Format::Table;
         let limit = args.limit.filter(|_| !args.time).unwrap_or(usize::MAX);
         if let Some(mut listed) = in_pages(&client, path, &args.after, limit, Details { stat, data: false })? {

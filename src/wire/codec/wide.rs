@@ -135,6 +135,7 @@ impl WideXids {
     }
 
     /// Bytes have left the front of the output, and `left` are still there.
+    #[inline]
     pub fn on_sent(&mut self, left: usize) {
         self.widened = self.widened.min(left);
     }

@@ -15,6 +15,7 @@ use super::Core;
 
 impl Core {
     /// `prepare` appends the transactions of one operation, or none and fails.
+    #[inline(never)]
     pub fn propose_multi<'a, Op>(
         &mut self,
         submit: &Submit,

@@ -23,6 +23,9 @@ use super::{Core, HistoryState};
 use crate::replica::Effects;
 use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
 
+/// With so many bytes for the queue, the limit on its batches comes first, and nothing needs to be added up.
+const ROOM_FOR_ANY_QUEUE: u64 = 1 << 30;
+
 /// The time between two measurements, while there is ample room and while there is not. Each new segment brings one,
 /// too.
 const MEASURE_MS: u64 = 1_000;
@@ -234,9 +237,9 @@ impl Core {
     /// record may always wait alone.
     #[inline]
     pub(super) fn is_queue_full(&self, bytes: usize) -> bool {
-        let batches = self.journal.queued_batches();
+        let (batches, bytes_max) = (self.journal.queued_batches(), self.snapshots.space.queue_bytes_max);
         batches > limits::JOURNAL_BATCHES_MAX
-            || batches > 0 && self.journal.queued_bytes() + bytes as u64 > self.snapshots.space.queue_bytes_max
+            || bytes_max < ROOM_FOR_ANY_QUEUE && batches > 0 && self.journal.queued_bytes() + bytes as u64 > bytes_max
     }
 
     pub(super) fn note_new_segment(&mut self) {
