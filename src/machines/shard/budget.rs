@@ -173,7 +173,8 @@ impl Shard {
     }
 
     /// Whether work is deferred: requests that have come already, many watches of closed connections, lists for
-    /// four-letter words, a read barrier to ask for, or names to free. The driver gets no other notice of it, so its next turn must follow at once.
+    /// four-letter words, a read barrier to ask for, or names to free. The driver gets no other notice of it, so its
+    /// next turn must follow at once.
     #[inline]
     pub fn has_left(&self) -> bool {
         self.has_deferred_work()

@@ -12,6 +12,7 @@ use ringkeeper_wire::codec::wide::Hello;
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
 
 use super::conn::Phase;
+use super::keeper_writes::keep_request;
 use super::liveness::{ConnLease, needs_lease_check};
 use super::queue::{Form, Pending, Submitted};
 use super::{Effects, Shard, budget, mark_dirty};
@@ -47,10 +48,14 @@ impl Shard {
     }
 
     /// Fetches the znodes of the first reads in `bytes`, if a client has sent many requests at once.
-    pub(super) fn prefetch(&self, mut bytes: &[u8]) {
-        if bytes.len() < PIPELINE_BYTES {
-            return;
+    #[inline(always)]
+    pub(super) fn prefetch(&self, bytes: &[u8]) {
+        if bytes.len() >= PIPELINE_BYTES {
+            self.prefetch_pipeline(bytes);
         }
+    }
+
+    fn prefetch_pipeline(&self, mut bytes: &[u8]) {
         let payloads = std::iter::from_fn(|| {
             let (payload, used) = frame::cut(bytes, self.settings.frame_bytes_max).ok()??;
             bytes = &bytes[used..];
@@ -334,17 +339,18 @@ impl Shard {
             // The request is refused before it is decoded (ZK: ReadOnlyRequestProcessor).
             return self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out);
         }
-        match goes {
-            Some(OpCode::Multi) if self.submit_multi(conn, header.xid, record.clone(), payload, now, out) => {}
-            Some(op) if op != OpCode::Multi && is_ordered(op, record.clone()) => {
-                self.submit(conn, (header.xid, op, Form::Plain), payload, now, out)
-            }
-            None if op.is_none() && keeper_write(header.op).is_some() => match keeper_write(header.op) {
-                Some(extension) if self.service != Service::ReadOnly => {
-                    self.submit_alone(conn, (header.xid, extension), record, now, out)
-                }
-                _ => self.refuse(conn, header.xid, ErrorCode::NotReadOnly, out),
+        let ordered = match goes {
+            Some(OpCode::Multi) => self.form_of_multi(record.clone()).map(|form| (OpCode::Multi, form)),
+            Some(op) => is_ordered(op, record.clone()).then_some((op, Form::Plain)),
+            None if op.is_none() && keeper_write(header.op).is_some() => match self.admit_alone(header, record.clone())
+            {
+                Ok(()) => Some((OpCode::Multi, Form::KeeperAlone)),
+                Err(error) => return self.refuse(conn, header.xid, error, out),
             },
+            None => None,
+        };
+        match ordered {
+            Some((op, form)) => self.submit(conn, (header.xid, op, form), payload, now, out),
             _ if is_first => self.serve(conn, header, record, now.mono, now, out),
             _ => self.enqueue_local(conn, op, payload, now),
         }
@@ -359,8 +365,7 @@ impl Shard {
         c.queue.push(Pending::local(payload, cost, 0, now.mono));
     }
 
-    #[inline(always)]
-    pub(super) fn submit(
+    fn submit(
         &mut self,
         conn: ConnId,
         (xid, op, form): (Xid, OpCode, Form),
@@ -379,10 +384,10 @@ impl Shard {
             self.arena = bytes::BytesMut::with_capacity(payload.len().max(ARENA_BYTES));
         }
         self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
-        let body = self.arena.split().freeze();
+        let mut body = self.arena.split().freeze();
         self.metrics.count(Counter::RequestCommitQueued);
         if form != Form::Plain {
-            self.keeper_requests.entry(conn).or_default().push_back(body.clone());
+            body = keep_request(&mut self.keeper_requests, conn, form, payload);
         }
         c.queue.push(Pending::Submitted(Submitted { xid, op, form, bytes: payload.len() as u32, arrived: now.mono }));
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
@@ -390,7 +395,7 @@ impl Shard {
     }
 
     /// Answers with an error, behind all earlier answers.
-    pub(super) fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
+    fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         if c.queue.is_empty() {
             self.answer_error(conn, xid, error, out);

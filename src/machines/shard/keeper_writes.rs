@@ -4,38 +4,24 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use ringkeeper_state::mail::Body;
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid};
+use ringkeeper_state::mail::{Body, Service};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Xid, Zxid};
 use ringkeeper_wire::codec::extension::{self, Done, Extension, Write};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{RequestHeader, multi_fault};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
+use super::Shard;
 use super::conn::Conn;
 use super::queue::Form;
-use super::{Effects, Shard};
 
 /// The records of the unanswered multis that are not of [`Form::Plain`], oldest first. They count as outstanding.
 pub type KeeperRequests = BTreeMap<ConnId, VecDeque<Bytes>>;
 
 impl Shard {
-    /// False: the multi gets no zxid, as in ZooKeeper, and is left to the caller.
+    /// How a multi is answered. `None`: it gets no zxid, as in ZooKeeper.
     #[inline(never)]
-    pub(super) fn submit_multi(
-        &mut self,
-        conn: ConnId,
-        xid: Xid,
-        record: Reader<'_>,
-        payload: &[u8],
-        now: Now,
-        out: &mut Effects,
-    ) -> bool {
-        self.form_of_multi(record)
-            .map(|form| self.submit(conn, (xid, OpCode::Multi, form), payload, now, out))
-            .is_some()
-    }
-
-    fn form_of_multi(&mut self, record: Reader<'_>) -> Option<Form> {
+    pub(super) fn form_of_multi(&mut self, record: Reader<'_>) -> Option<Form> {
         match multi_fault(record.clone()) {
             None => Some(Form::Plain),
             Some(Malformed::NULL_ACL) => None,
@@ -49,25 +35,35 @@ impl Shard {
         }
     }
 
-    /// One of Keeper's writes has come alone.
+    /// One of Keeper's writes has come alone. Errors: the client's.
     #[inline(never)]
-    pub(super) fn submit_alone(
-        &mut self,
-        conn: ConnId,
-        (xid, extension): (Xid, Extension),
-        mut record: Reader<'_>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let whole = record.rest();
-        if Write::decode(extension.code(), &mut record).is_err() {
-            return self.refuse(conn, xid, ErrorCode::MarshallingError, out);
+    pub(super) fn admit_alone(&mut self, header: RequestHeader, mut record: Reader<'_>) -> Result<(), ErrorCode> {
+        if self.service == Service::ReadOnly {
+            return Err(ErrorCode::NotReadOnly);
         }
-        self.metrics.count_extra(extension);
-        let mut payload = vec![0; RequestHeader::BYTES];
-        extension::as_multi(extension, &whole[..whole.len() - record.rest().len()], &mut payload);
-        self.submit(conn, (xid, OpCode::Multi, Form::KeeperAlone), &payload, now, out);
+        let write = Write::decode(header.op, &mut record).map_err(|_| ErrorCode::MarshallingError)?;
+        write.extension().into_iter().for_each(|extension| self.metrics.count_extra(extension));
+        Ok(())
     }
+}
+
+/// The record of the multi that the replica gets for this admitted request. It is kept for the reply.
+#[cold]
+#[inline(never)]
+pub fn keep_request(requests: &mut KeeperRequests, conn: ConnId, form: Form, payload: &[u8]) -> Bytes {
+    let (mut reader, mut multi) = (Reader::new(payload), Vec::new());
+    let code = RequestHeader::decode(&mut reader).expect("it was admitted").op;
+    let record = reader.rest();
+    match Extension::from_i32(code).filter(|_| form == Form::KeeperAlone) {
+        Some(extension) => {
+            Write::decode(code, &mut reader).expect("it was admitted");
+            extension::as_multi(extension, &record[..record.len() - reader.rest().len()], &mut multi);
+        }
+        None => multi.extend_from_slice(record),
+    }
+    let multi = Bytes::from(multi);
+    requests.entry(conn).or_default().push_back(multi.clone());
+    multi
 }
 
 /// Writes the reply to the connection's oldest request in `requests`. Returns its error.
