@@ -7,7 +7,6 @@ use bytes::Bytes;
 use ringkeeper_state::mail::{Body, Service};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Xid, Zxid};
 use ringkeeper_wire::codec::extension::{self, Done, Extension, Write};
-use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{RequestHeader, multi_fault};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
