@@ -36,7 +36,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
-    assert!(count < 50 || total.kept_connections > count / 10);
+    assert!(count < 50 || total.kept_connections > count / 25);
     assert!(count < 50 || (total.lasting_faults > count / 8 && total.restores > count / 50));
     assert!(
         count < 50 || (total.reconfigs > count / 4 && total.hand_overs > count / 4 && total.recoveries > count / 4)

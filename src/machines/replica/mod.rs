@@ -311,11 +311,11 @@ impl Replica {
         &mut self.core.telemetry.metrics
     }
 
-    /// Whether clients are served here, or others serve them with this leader.
+    /// Whether clients are served here, or others serve them with this leader. Not while they wait for an election.
     pub fn is_serving(&self) -> bool {
         match &self.member {
             None => self.core.service() != Service::Nobody,
-            Some(member) => member.service() != Service::Nobody || member.orders(),
+            Some(member) => member.reported_service() != Service::Nobody || member.orders(),
         }
     }
 

@@ -42,7 +42,7 @@ impl Member {
     }
 
     /// To operators and probes a member without a leader does not serve, though its clients stay.
-    fn reported_service(&self) -> Service {
+    pub fn reported_service(&self) -> Service {
         if self.election_hold.is_on() { Service::Nobody } else { self.service() }
     }
 
