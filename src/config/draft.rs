@@ -30,7 +30,7 @@ impl Setting {
 
     /// The value, unless it may be a secret.
     pub fn shown(&self) -> &str {
-        if Key::is_secret(&self.key) { "(hidden)" } else { &self.value }
+        if Key::hides(&self.key, &self.value) { "(hidden)" } else { &self.value }
     }
 }
 

@@ -90,6 +90,12 @@ impl Key {
             || name.contains("superdigest")
             || name.contains("secret") && !name.ends_with("secretfile")
     }
+
+    /// As [`Key::is_secret`], also for a password that stands in place of its file.
+    pub(crate) fn hides(name: &str, value: &str) -> bool {
+        let is_path = name.trim_end().to_ascii_lowercase().ends_with("passwordpath");
+        Key::is_secret(name) || is_path && ringkeeper_wire::base::saved::may_be_password(value.trim())
+    }
 }
 
 /// The row a line of zoo.cfg means: native keys first, then the longest name.

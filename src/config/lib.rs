@@ -124,11 +124,11 @@ impl Config {
         let entries = properties::parse(text.as_bytes()).unwrap_or_default();
         let (mut shown, mut is_continued, mut was_secret) = (String::new(), false, false);
         for (at, line) in text.split_inclusive('\n').enumerate() {
-            let key = match entries.iter().find(|entry| entry.line == at + 1) {
-                Some(entry) => Some(&*entry.key),
-                None => line.split_once(['=', ':']).map(|(key, _)| key),
+            let setting = match entries.iter().find(|entry| entry.line == at + 1) {
+                Some(entry) => Some((&*entry.key, &*entry.value)),
+                None => line.split_once(['=', ':']),
             };
-            let secret = key.filter(|key| keys::Key::is_secret(key));
+            let secret = setting.filter(|(key, value)| keys::Key::hides(key, value)).map(|(key, _)| key);
             let is_stray = entries.iter().any(|it| it.line == at + 1 && keys::in_file(&it.key).is_none());
             match secret {
                 _ if is_continued => {}

@@ -256,8 +256,12 @@ fn open<'a>(file: &'a StoreFile, key: &str, read: Read<'_>) -> Result<Option<(&'
     let bytes = read(path).map_err(|error| format!("{} cannot be read: {error} ({key}.location)", path.display()))?;
     let mut passwords = vec![file.password.0.clone()];
     if let Some(path) = &file.password_path {
-        let bytes =
-            read(path).map_err(|error| format!("{} cannot be read: {error} ({key}.passwordPath)", path.display()))?;
+        let bytes = read(path).map_err(|error| match path.to_string_lossy() {
+            path if saved::may_be_password(&path) => {
+                format!("{key}.passwordPath names no file that can be read: {error}. It takes a path, not the password")
+            }
+            path => format!("{path} cannot be read: {error} ({key}.passwordPath)"),
+        })?;
         // Both the intended password and Apache's reading of it are tried: Apache keeps a byte order mark or a carriage
         // return.
         passwords = Vec::from_iter(saved::value(&bytes));

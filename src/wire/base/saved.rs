@@ -30,6 +30,11 @@ pub fn value(bytes: &[u8]) -> Result<String, NotText> {
     }
 }
 
+/// Whether what was given as the path of a password's file may be the password itself, and so must not be shown.
+pub fn may_be_password(path: &str) -> bool {
+    !path.is_empty() && !["/", "./", "../"].iter().any(|start| path.starts_with(start))
+}
+
 /// How the file differs in its encoding from what Java and the shell expect.
 pub fn encoding(bytes: &[u8]) -> Option<&'static str> {
     match Unit::of(bytes) {
