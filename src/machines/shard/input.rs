@@ -379,16 +379,17 @@ impl Shard {
         }
         let origin = self.origin(conn);
         let Some(c) = self.conns.get_mut(conn) else { return };
-        // One allocation serves many requests: each takes its part of the arena.
-        if self.arena.capacity() < payload.len() {
-            self.arena = bytes::BytesMut::with_capacity(payload.len().max(ARENA_BYTES));
-        }
-        self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
-        let mut body = self.arena.split().freeze();
+        let body = if form == Form::Plain {
+            // One allocation serves many requests: each takes its part of the arena.
+            if self.arena.capacity() < payload.len() {
+                self.arena = bytes::BytesMut::with_capacity(payload.len().max(ARENA_BYTES));
+            }
+            self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
+            self.arena.split().freeze()
+        } else {
+            keep_request(&mut self.keeper_requests, conn, form, payload)
+        };
         self.metrics.count(Counter::RequestCommitQueued);
-        if form != Form::Plain {
-            body = keep_request(&mut self.keeper_requests, conn, form, payload);
-        }
         c.queue.push(Pending::Submitted(Submitted { xid, op, form, bytes: payload.len() as u32, arrived: now.mono }));
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
         self.outstanding.add(payload.len());

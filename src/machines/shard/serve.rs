@@ -102,8 +102,10 @@ impl Shard {
             return self.close_for_fault(conn, "unsupported operation", now, out);
         };
         let meta = RequestMeta { xid: header.xid, op, arrived };
-        if op == OpCode::MultiRead {
-            return self.serve_multi_read(conn, &meta, record, now, out);
+        match op {
+            OpCode::Ping => return self.serve_ping(conn, &meta, now, out),
+            OpCode::MultiRead => return self.serve_multi_read(conn, &meta, record, now, out),
+            _ => {}
         }
         let (meta, request) = (&meta, &Request::decode(op, record));
         match self.answer(conn, meta, request) {
@@ -120,6 +122,14 @@ impl Shard {
         }
     }
 
+    fn serve_ping(&mut self, conn: ConnId, meta: &RequestMeta, now: Now, out: &mut Effects) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        let start = c.output.len();
+        reply::reply(&mut c.output, Xid::PING, self.applied, None, |_| {});
+        let bytes = c.output.len() - start;
+        self.finish_request(conn, meta, bytes, None, now, out);
+    }
+
     /// Writes the reply, or begins to.
     fn answer(&mut self, conn: ConnId, meta: &RequestMeta, request: &Result<Request<'_>, Malformed>) -> Served {
         let zxid = self.applied;
@@ -131,11 +141,9 @@ impl Shard {
         }
         let view = View { tree, rules: &settings.auth, ids: &c.ids };
         let start = c.output.len();
-        let xid = if matches!(request, Ok(Request::Ping)) { Xid::PING } else { meta.xid };
         let mut sliced = None;
         // A malformed request gets an error, and the connection lives on (parity X-14).
         let answer = |w: &mut Writer<'_>| match *request.as_ref().map_err(|_| ErrorCode::MarshallingError)? {
-            Request::Ping => Ok(()),
             Request::GetData { ref path, watch } => {
                 let node = view.readable(path)?;
                 if watch {
@@ -230,8 +238,9 @@ impl Shard {
             Request::CheckWatches { ref path, kind } => super::watches::check(watches, c.id.slot, key(path), kind),
             Request::RemoveWatches { ref path, kind } => super::watches::remove(watches, c.id.slot, key(path), kind),
             // Cannot come here: writes that can be decoded went to the replica, auth and sasl were answered when
-            // they were read, and setWatches and multiRead above.
-            Request::Create(_)
+            // they were read, and ping, setWatches and multiRead above.
+            Request::Ping
+            | Request::Create(_)
             | Request::Delete { .. }
             | Request::SetData { .. }
             | Request::SetAcl { .. }
@@ -244,7 +253,7 @@ impl Shard {
             | Request::Auth { .. }
             | Request::Sasl { .. } => Err(ErrorCode::MarshallingError),
         };
-        let outcome = reply::reply_or_error(&mut c.output, xid, zxid, answer);
+        let outcome = reply::reply_or_error(&mut c.output, meta.xid, zxid, answer);
         if let Some((listing, prefix, stat, parent)) = sliced {
             c.output.truncate(start);
             // The cost of sharing the tree's slots with the listing.
@@ -386,8 +395,13 @@ fn data_and_stat(w: &mut Writer<'_>, node: &Node<'_>) {
 }
 
 /// Writes the names of the children; returns the sum of their lengths.
+#[inline]
 pub(super) fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
-    w.i32(node.num_children() as i32);
+    let count = node.num_children();
+    w.i32(count as i32);
+    if count == 0 {
+        return 0;
+    }
     let mut bytes = 0;
     for name in tree.children(node) {
         w.string(name);

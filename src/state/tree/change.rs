@@ -92,6 +92,7 @@ impl Tree {
         }
     }
 
+    #[inline(always)]
     fn followed(&self, node: &Znode) -> u32 {
         self.slot_of_bytes(node.path_bytes()).expect("a znode is inserted before it changes")
     }

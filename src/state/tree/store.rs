@@ -221,6 +221,7 @@ impl Tree {
     }
 
     /// The names (not the paths) of a znode's children, the newest first.
+    #[inline]
     pub fn children<'a>(&'a self, node: &Node<'a>) -> impl Iterator<Item = &'a str> + use<'a> {
         let prefix = name_start(node.znode);
         self.slots_from(node.first_child()).map(move |slot| text(&slot.znode().path_bytes()[prefix..]))
@@ -314,6 +315,7 @@ impl<'a> Node<'a> {
         self.tree.slab.family(self.slot)
     }
 
+    #[inline]
     pub(super) fn first_child(&self) -> u32 {
         self.family().first_child
     }
@@ -355,6 +357,7 @@ impl<'a> Node<'a> {
         self.family().cversion
     }
 
+    #[inline]
     pub fn num_children(&self) -> usize {
         self.family().num_children as usize
     }

@@ -103,6 +103,7 @@ impl Core {
     }
 
     /// The connection of this server that a session's client is on.
+    #[inline]
     pub fn client_of(&self, session: SessionId) -> Option<Origin> {
         self.sessions.owner(session).and_then(Owner::conn)
     }

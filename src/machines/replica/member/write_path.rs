@@ -32,6 +32,7 @@ use super::Member;
 use super::clients::sessions::disconnect;
 use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
+use super::leader::answer_when_confirmed;
 use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
 use super::role::Role;
 use crate::replica::core::{Admitted, Core, HistoryState, MOVE_XID, sync_echo};
@@ -158,7 +159,7 @@ impl Member {
             return cx.core.order(submit, ephemerals, cx.now);
         }
         let kind = AnswerKind::Reply { xid: submit.xid, error: None, body: sync_echo(&submit.body) };
-        self.answer_when_confirmed(submit.origin, kind, cx);
+        answer_when_confirmed(self.role.leader(), submit.origin, kind, cx);
     }
 
     /// (5) Sends the followers everything that was ordered in this turn.

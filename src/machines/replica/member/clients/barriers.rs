@@ -13,6 +13,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 
 use crate::replica::member::events::Context;
+use crate::replica::member::leader::answer_when_confirmed;
 use crate::replica::member::learner::forwarding::{Forwarding, PendingSync, PendingWrite};
 use crate::replica::member::role::Role;
 
@@ -52,11 +53,7 @@ impl Barriers {
         let request = |session, op: OpCode| Forwarded { session, cxid: xid, op: op.code(), body: Bytes::from(ROOT) };
         match role {
             _ if self.asks_nobody => cx.core.answer_now(origin, reply, cx.out),
-            Role::Leading(leader) if leader.is_established() => {
-                let entry = cx.core.answer_entry(origin, reply);
-                cx.core.waiting.push_unconfirmed(entry);
-                cx.steps.leader(|out| leader.sync_own(out));
-            }
+            Role::Leading(leader) if leader.is_established() => answer_when_confirmed(leader, origin, reply, cx),
             Role::Following(following) if following.has_lease => {
                 let confirms_syncs = following.are_moves_logged();
                 let (learner, ids) = (&mut following.learner, AuthIds::default());

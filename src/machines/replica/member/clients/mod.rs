@@ -34,6 +34,7 @@ use sessions::disconnect;
 
 use super::Member;
 use super::events::Context;
+use super::leader::answer_when_confirmed;
 use super::learner::forwarding::{Requester, Unanswered};
 use super::role::Role;
 use crate::replica::Ending;
@@ -125,7 +126,7 @@ impl Member {
                 cx.core.grant(&connect)
             }
             // The session's end may not be committed yet. Or another leader has opened it.
-            (true, _) => self.answer_when_confirmed(origin, AnswerKind::Refused, cx),
+            (true, _) => answer_when_confirmed(self.role.leader(), origin, AnswerKind::Refused, cx),
         }
     }
 
@@ -331,7 +332,7 @@ impl Member {
     fn order_unanswered(&mut self, request: Unanswered, cx: &mut Context<'_>) {
         match request {
             Unanswered::Write(submit) => self.on_submit(submit, cx),
-            Unanswered::Sync(answer) => self.answer_when_confirmed(answer.to, answer.kind, cx),
+            Unanswered::Sync(answer) => answer_when_confirmed(self.role.leader(), answer.to, answer.kind, cx),
             Unanswered::Handshake(connect) => self.on_connect(connect, cx),
             Unanswered::Upgrade { session, timeout_ms } => self.clients.order_upgrade(session, timeout_ms, cx),
         }

@@ -23,6 +23,13 @@ use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::{EpochFile, PeerEffect};
 
+/// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still leads.
+pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
+    let entry = cx.core.answer_entry(origin, kind);
+    cx.core.waiting.push_unconfirmed(entry);
+    cx.steps.leader(|out| leader.sync_own(out));
+}
+
 impl Member {
     /// This server was elected or appointed.
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
@@ -102,15 +109,6 @@ impl Member {
         self.tick_keeper(cx);
         self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, cx);
         self.end_election_hold(cx);
-    }
-
-    /// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still
-    /// leads.
-    pub(super) fn answer_when_confirmed(&mut self, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
-        let entry = cx.core.answer_entry(origin, kind);
-        cx.core.waiting.push_unconfirmed(entry);
-        let leader = self.role.leader();
-        cx.steps.leader(|out| leader.sync_own(out));
     }
 
     /// A learner asks whether the session that its client claims is alive.
