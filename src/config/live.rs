@@ -1,6 +1,7 @@
 //! The settings that a running server takes on SIGHUP, and what becomes of its configuration then.
 
 use std::collections::BTreeSet;
+use std::num::NonZeroU64;
 
 use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, assemble};
 
@@ -128,6 +129,13 @@ impl Config {
     #[doc(hidden)]
     pub fn has_linearizable_reads(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
+    }
+
+    /// `None`: no limit.
+    #[doc(hidden)]
+    pub fn backup_bytes_per_second(&self) -> Option<NonZeroU64> {
+        let mib = super::value::parse_long(self.value("ringkeeper.backupMbPerSecond"))?;
+        NonZeroU64::new(u64::try_from(mib).ok()? << 20)
     }
 
     fn value(&self, key: &str) -> &str {

@@ -289,6 +289,17 @@ pub fn write_backup(
     out.trailers(state.zxid, state.digest)
 }
 
+/// How many bytes [`write_backup`] writes for `state`, which has just been taken from `tree`. No znode is read.
+pub fn backup_bytes(state: &Frozen, tree: &Tree) -> u64 {
+    const HEADER: u64 = 16;
+    /// The end mark, the digest and the last zxid, each with its seal.
+    const END: u64 = 5 + 20 + 8 + 3 * 13;
+    HEADER + state.tables.len() as u64 + stream::znode_bytes(tree) + END
+}
+
+/// A server rests between two pieces of a backup, so a request that wants the same CPU waits for one at most.
+const PIECE_BYTES: usize = 1 << 16;
+
 struct Output<'a> {
     buffer: Vec<u8>,
     adler: Adler32,
@@ -323,7 +334,7 @@ impl Output<'_> {
     }
 
     fn flush_if_full(&mut self) -> Result<(), ConvertError> {
-        if self.buffer.len() >= 1 << 18 { self.flush() } else { Ok(()) }
+        if self.buffer.len() >= PIECE_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> Result<(), ConvertError> {

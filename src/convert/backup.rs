@@ -76,8 +76,43 @@ impl Write for End {
 #[cfg(test)]
 mod tests {
     use ringkeeper_state::snapshot::Frozen;
+    use ringkeeper_wire::base::{WallMs, Xid};
+    use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
     use super::*;
+
+    #[test]
+    fn the_size_is_known_before_the_first_byte() {
+        let written = |tree: &Tree| {
+            let (state, mut file) = (Frozen::new(tree, [(SessionId(3), 4000)].into_iter(), Zxid(9)), Vec::new());
+            let expected = crate::backup_bytes(&state, tree);
+            crate::write_backup(state, &mut |bytes| file.write_all(bytes).map_err(crate::refused)).unwrap();
+            assert_eq!(file.len() as u64, expected);
+            file
+        };
+        let create = |path: &'static str, data: Option<&'static [u8]>, ephemeral| Txn::Create {
+            kind: CreateKind::Plain { two: false, ephemeral },
+            path: path.into(),
+            data: data.map(Into::into),
+            acl: vec![].into(),
+            parent_cversion: -1,
+        };
+        let changes = [
+            create("/a", None, false),
+            create("/a/größe", Some(b"12345"), false),
+            create("/b", Some(b""), true),
+            Txn::SetData { path: "/".into(), data: Some(b"root"[..].into()), version: 1 },
+            Txn::SetData { path: "/a/größe".into(), data: None, version: 1 },
+            Txn::Delete { path: "/a/größe".into(), container: false },
+            Txn::CloseSession { ephemerals: None },
+        ];
+        let mut tree = Tree::new(tree_rules());
+        for (zxid, txn) in (1..).zip(changes) {
+            let header = TxnHeader { session: SessionId(3), cxid: Xid(0), zxid: Zxid(zxid), time: WallMs(0) };
+            tree.apply(&header, &txn, &mut Default::default()).unwrap();
+            written(&load(&written(&tree)[..], Path::new("-")).unwrap().tree);
+        }
+    }
 
     #[test]
     fn the_check_finds_every_cut_and_flip_that_loses_something() {

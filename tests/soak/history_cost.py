@@ -47,6 +47,14 @@ def spread(figures: list[float], form: str) -> str:
     return f"{statistics.median(figures):{form}} ({min(figures):{form}} to {max(figures):{form}})"
 
 
+def wait_for_indexes(server: servers.Server) -> int:
+    """A calm server indexes its segments. Returns their number."""
+    last, folder = -1, server.directory / "data/ringkeeper/history"
+    while last != (last := len(list(folder.glob("index.*")))):
+        time.sleep(5)
+    return last
+
+
 def writes(options: argparse.Namespace) -> None:
     ratios = []
     for number in range(options.rounds):
@@ -66,10 +74,8 @@ def query(options: argparse.Namespace) -> None:
             bench(server, f"{PIPELINED} --root /load{own} --value-bytes 10 --keys 10000 --duration 4s")
             output("shell", *reach[:2], "set", "/asked", str(own))
             changes, own = int(servers.four_letter_word(server.port, "srvr").split(b"Zxid: ")[1].split()[0], 16), own + 1
-        # A calm server indexes its segments.
-        began, last, folder = time.monotonic(), -1, server.directory / "data/ringkeeper/history"
-        while last != (last := len(list(folder.glob("index.*")))):
-            time.sleep(5)
+        began = time.monotonic()
+        last = wait_for_indexes(server)
         print(f"{changes:,} changes; {last} segments are indexed after {time.monotonic() - began:.0f} s")
         seconds = []
         for _ in range(11):
@@ -83,6 +89,7 @@ def query(options: argparse.Namespace) -> None:
 def backup(options: argparse.Namespace) -> None:
     with serving("snapCount=1000000000\nsnapSizeLimitInKb=0\n") as (server, reach):
         bench(server, f"--measure load-znodes --count {int((options.millions or 10) * 1e6)}")
+        wait_for_indexes(server)
         # The command checks what it receives. On another machine that would take no CPU from the server or the load.
         save = ["chrt", "--idle", "0", BINARY, "backup", "save", "-", *reach]
         began = time.monotonic()
@@ -101,6 +108,7 @@ def backup(options: argparse.Namespace) -> None:
             took.append(time.monotonic() - began)
         print(f"a backup takes {seconds:.1f} s; beside the load {spread(took, '.1f')} s")
         print(f"p99 of 10:1 at 10,000 a second: {spread(calm, '.0f')} us; during a backup {spread(busy, '.0f')} us")
+        print(f"during a backup, to just before: {spread([during / before for before, during in zip(calm, busy, strict=True)], '.2f')}")
 
 
 def main() -> None:

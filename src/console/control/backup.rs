@@ -19,6 +19,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::pace::Pace;
 use super::rate_limit::{Permit, RateLimiter};
 use super::{Caller, Control, Failure, aside};
 
@@ -62,41 +63,32 @@ async fn outcome<T: Send + 'static>(
     }
 }
 
-/// A state that is committed. As a response it is encoded as fast as the caller reads.
+/// A state that is committed. As a response it is encoded at its pace, and no faster than the caller reads.
 pub(super) struct SnapshotBody {
     state: Frozen,
-    bytes: usize,
+    bytes: u64,
+    pace: Pace,
     permit: Permit,
 }
 
-pub(super) async fn snapshot(request: &Parts, control: &Control) -> Result<SnapshotBody, Failure> {
+pub(super) async fn snapshot(request: &Parts, is_for_disk: bool, control: &Control) -> Result<SnapshotBody, Failure> {
     if !control.config.http.snapshot_enabled {
         return Err(switched_off("admin.snapshot.enabled"));
     }
     let permit = control.turn(&control.snapshots, Counter::SnapshotRateLimitedCount).await?;
-    let (state, ticket) = control.machines.replica(|replica, _, _| replica.take_snapshot()).await?;
+    let taken = control.machines.replica(move |replica, _, _| {
+        let (state, ticket) = if is_for_disk { replica.take_snapshot() } else { replica.freeze() };
+        (ringkeeper_convert::backup_bytes(&state, replica.tree()), state, ticket)
+    });
+    let (bytes, state, ticket) = taken.await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
-    Ok(aside(move || {
-        let mut bytes = 0;
-        let counted = encode(state.clone(), |piece| {
-            bytes += piece.len();
-            Ok(())
-        });
-        counted.expect("only the receiver can fail");
-        SnapshotBody { state, bytes, permit }
-    })
-    .await)
+    Ok(SnapshotBody { state, bytes, pace: Pace::new(control.config.backup_bytes_per_second()), permit })
 }
 
 /// Encodes a state on a thread of its own, which lets the executors go first. Blocks.
 fn encode(state: Frozen, mut write: impl FnMut(&[u8]) -> Result<(), ConvertError> + Send) -> Result<(), ConvertError> {
-    let mut work = |state| {
-        ringkeeper_convert::write_backup(state, &mut |piece| {
-            std::thread::yield_now();
-            write(piece)
-        })
-    };
+    let mut work = |state| ringkeeper_convert::write_backup(state, &mut write);
     let on_thread = std::thread::scope(|scope| {
         let (work, state) = (&mut work, state.clone());
         let thread = std::thread::Builder::new().name("backup".to_owned()).spawn_scoped(scope, move || {
@@ -121,12 +113,15 @@ impl SnapshotBody {
 
 impl IntoResponse for SnapshotBody {
     fn into_response(self) -> Response {
-        let SnapshotBody { state, bytes, permit } = self;
+        let SnapshotBody { state, bytes, mut pace, permit } = self;
         let (pieces, mut next) = mpsc::channel::<io::Result<Bytes>>(2);
         tokio::task::spawn_blocking(move || {
             let mut permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
-            let sent = encode(state, |piece| pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone));
+            let sent = encode(state, |piece| {
+                std::thread::sleep(pace.delay(piece.len(), Instant::now()));
+                pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
+            });
             permit.has_succeeded = sent.is_ok();
         });
         let headers = [

@@ -84,7 +84,7 @@ pub static COMMANDS: &[Command] = &[
     get(&["server_stats", "srvr"], Show(SurveyKind::Totals, fields::server_stats), "role, zxid, latencies and counts"),
     always(&["set_trace_mask", "stmk"], Work::SetTraceMask, "sets the trace mask to ?traceMask=N; the log does not depend on it"),
     post(&["shed_connections", "shed"], Work::Shed, "closes {\"percentage\": N} of the clients' connections; needs authorisation"),
-    get(&["snapshot", "snap"], Work::Snapshot, "writes a snapshot, and sends it unless ?streaming=false; needs authorisation"),
+    get(&["snapshot", "snap"], Work::Snapshot, "writes a snapshot and sends it; ?streaming=false only writes, ?onDisk=false only sends; needs authorisation"),
     get(&["stat_reset", "srst"], Show(SurveyKind::ResetServer, fields::nothing), "clears latencies, counters and summaries"),
     get(&["stats", "stat"], List(SurveyKind::AllConnections, fields::stats), "server_stats, and every connection in brief"),
     always(&["system_properties", "sysp"], Work::SystemProperties, "the settings that are system properties in Java, as at the start and without secrets"),
@@ -164,8 +164,9 @@ async fn run(command: &Command, request: &Parts, body: Body, control: &Control) 
         Work::SetTraceMask => set_trace_mask(parameter(request, "traceMask"), control).await?,
         Work::Shed => shed(body, control).await?,
         Work::Snapshot => {
-            let taken = backup::snapshot(request, control).await?;
-            let is_wanted = parameter(request, "streaming").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+            let is_on = |name| parameter(request, name).is_none_or(|value| value.eq_ignore_ascii_case("true"));
+            let is_wanted = is_on("streaming");
+            let taken = backup::snapshot(request, is_on("onDisk") || !is_wanted, control).await?;
             let headers = taken.headers();
             if is_wanted {
                 return Ok((headers, taken).into_response());

@@ -24,6 +24,7 @@ mod listener;
 mod machines;
 mod member;
 pub(crate) mod origin;
+mod pace;
 mod probes;
 mod rate_limit;
 mod routes;

@@ -24,16 +24,20 @@ impl Replica {
     /// The state with every proposal in it. Nobody may see it before [`Replica::snapshot_outcome`] says so. A snapshot
     /// goes to this server's disk, too.
     pub fn take_snapshot(&mut self) -> (Frozen, SnapshotTicket) {
-        let core = &mut self.core;
-        let zxid = core.last_proposed;
+        let ((state, ticket), core) = (self.freeze(), &mut self.core);
         // A snapshot gets its name when its zxid is in the journal. That of an epoch without a transaction never is,
         // and an observer may not log at all.
-        let is_for_disk = zxid == core.journal.last_appended() && core.snapshots.newest() < Some(zxid);
+        let is_for_disk = state.zxid == core.journal.last_appended() && core.snapshots.newest() < Some(state.zxid);
         core.snapshots.is_asked_for |= is_for_disk;
-        (
-            Frozen::new(&core.tree, core.sessions.iter(), zxid),
-            SnapshotTicket { zxid, history: core.histories, is_for_disk },
-        )
+        (state, SnapshotTicket { is_for_disk, ..ticket })
+    }
+
+    /// As [`Replica::take_snapshot`], but nothing goes to disk: that needs no room, and holds up no sync of the journal.
+    #[doc(hidden)]
+    pub fn freeze(&self) -> (Frozen, SnapshotTicket) {
+        let (core, zxid) = (&self.core, self.core.last_proposed);
+        let ticket = SnapshotTicket { zxid, history: core.histories, is_for_disk: false };
+        (Frozen::new(&core.tree, core.sessions.iter(), zxid), ticket)
     }
 
     /// `None` until the state is committed and on disk. Errors: why it never will be.

@@ -87,6 +87,13 @@ pub fn bytes(tree: &Tree, session_count: usize) -> u64 {
     tree.approximate_data_size() + ZNODE_BYTES * tree.znode_count() as u64 + SESSION_BYTES * session_count as u64
 }
 
+/// Exactly what [`put_node`] appends for all znodes of this tree.
+#[doc(hidden)]
+pub fn znode_bytes(tree: &Tree) -> u64 {
+    // The root is counted twice, and its path is written as the empty one.
+    bytes(tree, 0) - ZNODE_BYTES - 1
+}
+
 /// The state at one zxid, to be encoded later and on any thread.
 #[derive(Clone)]
 pub struct Frozen {

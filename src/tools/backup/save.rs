@@ -180,7 +180,7 @@ pub fn from_any(members: &mut Members, output: &mut Output, fits: fn(&Member) ->
 }
 
 fn download(options: &Options, patience: Duration, member: &Member, output: &mut Output) -> Result<Saved, Fault> {
-    let target = format!("{}/snapshot?streaming=true", member.facts.commands);
+    let target = format!("{}/snapshot?streaming=true&onDisk=false", member.facts.commands);
     let mut transfer =
         Transfer::get(options, &member.address, &target, patience).map_err(|why| Fault::Source(why.to_string()))?;
     let head = with_progress(&format!("{member} takes a snapshot"), || transfer.head());
