@@ -49,6 +49,7 @@ fn keepers(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Res
     const NOT_EMPTY: i32 = -111;
     let op = match (code, op) {
         (502, Op::Create { flags: 2 | 3, .. }) => return Err(BAD_ARGUMENTS),
+        (503 | 505, Op::Delete { path, .. }) if !valid(path) => return Err(BAD_ARGUMENTS),
         (503, Op::Delete { path, version: limit }) => {
             match single(model, &Op::Delete { path: path.clone(), version: -1 }, ids, extended) {
                 Err(NO_NODE) => return Ok(vec![NOTHING]),

@@ -55,7 +55,8 @@ def writes(client, root):
     tree = [create(a), create(f"{a}/1"), create(f"{a}/1/e", flags=wire.EPHEMERAL), (wire.CREATE, wire.create(f"{a}/2"))]
     same(multi(client, *tree, create(a), (k.NOT_EXISTS, wire.path_version(b))), [a, f"{a}/1", f"{a}/1/e", f"{a}/2", a, None])
     same([call(client, *k.limited(k.REMOVE_TREE, a, limit)) for limit in (0, 3)], [k.NOT_EMPTY] * 2)
-    same([call(client, *k.limited(k.REMOVE_TREE, path, 9)) for path in ("/", "/zookeeper", f"{b}/x")], [k.BAD_ARGUMENTS] * 2 + [None])
+    same([call(client, *k.limited(k.REMOVE_TREE, path, 9)) for path in ("/", "/zookeeper", f"{a}/", f"{b}/x")],
+         [k.BAD_ARGUMENTS] * 3 + [None])
     same(multi(client, k.limited(k.REMOVE_TREE, a, -1), k.check_stat(a), create(b)), [0, k.NO_NODE, -2])
     client.exists(f"{a}/1/e", watch=True), client.exists(a, watch=True)
     done = multi(client, k.limited(k.REMOVE_TREE, a, 2**31), (wire.CREATE, wire.create(b)), k.limited(k.REMOVE_TREE, a, 1),
@@ -123,6 +124,8 @@ def announced(member):
             same(client.wait_events(len(due)), due)
     with member.connect() as client:
         same([client.children("/").count("keeper"), client.exists("/keeper"), client.get("/keeper/api_version")[0]], [0, None, b"2"])
+        same(call(client, wire.GET_CHILDREN2, wire.path_watch("/keeper")), k.NO_NODE)
+        client.get("/keeper/feature_flags")
         same(sorted(client.children("/keeper")), ["api_version", "feature_flags", "max_request_size", "ringkeeper_features"])
         client.create("/keeper"), client.create("/keeper/mine")
         refused = (wire.CREATE, wire.create("/keeper/feature_flags")), (wire.SET_DATA, wire.set_data("/keeper/api_version"))
@@ -225,7 +228,9 @@ def everything(member, other):
     paging(member, other)
     commands(member)
     audit = "".join(file.read_text() for file in member.directory.rglob("*audit*.log")) + member.words
-    for line in "operation=deleteRecursive\tznode=/writes/a\t", "operation=create\tznode=/writes/a/1/e\tznode_type=ephemeral":
+    for line in ("operation=deleteRecursive\tznode=/writes/a\tresult=success",
+                 "operation=deleteRecursive\tznode=/zookeeper\tresult=failure",
+                 "operation=create\tznode=/writes/a/1/e\tznode_type=ephemeral"):
         expect(audit.count(line) == 1, f"the audit log has {line!r} once")
 
 

@@ -89,7 +89,13 @@ fn request_lines(record: &AuditedWrite) -> Vec<AuditLine> {
             let ops = Write::decode_multi(Reader::new(&record.request)).unwrap_or_default();
             let slots = if let Body::Encoded(slots) = &record.body { &slots[..] } else { &[] };
             let Ok(done) = Done::split(&ops, slots) else {
-                return vec![say(Fields::of("multiOperation"), Outcome::Failure)];
+                let fields = match &ops[..] {
+                    [Write::CreateIfNotExists(create)] => Fields::on("create", &create.path),
+                    [Write::RemoveRecursive { path, .. }] => Fields::on("deleteRecursive", path),
+                    [Write::TryRemove { path, .. }] => Fields::on("delete", path),
+                    _ => Fields::of("multiOperation"),
+                };
+                return vec![say(fields, Outcome::Failure)];
             };
             let changes = ops.iter().zip(&done).filter_map(|(op, done)| extension_fields(op, done));
             changes.map(|fields| say(fields, Outcome::Success)).collect()

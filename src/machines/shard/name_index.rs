@@ -122,6 +122,11 @@ impl NameIndexes {
         }
     }
 
+    #[cfg(test)]
+    pub fn garbage_count(&self) -> usize {
+        self.dropped.iter().map(ExactSizeIterator::len).sum()
+    }
+
     #[inline]
     pub fn has_garbage(&self) -> bool {
         !self.dropped.is_empty()

@@ -105,6 +105,11 @@ impl Shard {
             // The cost of sharing the tree's slots with the listing.
             budget.charge(tree.znode_count() as Cost / 8);
         }
+        // Names are freed faster than they are added, or indexes that find no room would pile up.
+        if name_indexes.has_garbage() {
+            name_indexes.tidy(2 * at_once, now.mono);
+            budget.charge(2 * at_once as Cost * ENTRY);
+        }
         budget.charge(name_indexes.build(tree, &parent, at_once, now.mono) as Cost * SORTING);
         let is_whole = name_indexes.get(parent.path()).is_some_and(|index| index.is_whole());
         while name_indexes.bytes() > bytes_max && name_indexes.drop_oldest(|_| true) {}

@@ -14,7 +14,7 @@ use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
 use super::allowance::AllowanceShare;
 use super::announced::Announcements;
-use super::budget::{Cost, ENTRY};
+use super::budget::{Cost, ENTRY, WATCH};
 use super::serve::{RequestMeta, View, key};
 use super::{Effects, Shard};
 
@@ -105,6 +105,7 @@ impl<'a> Reading<'a> {
         if !is_wanted || !self.sets_watches {
             return Ok(());
         }
+        self.cost += WATCH;
         self.allowance.arm(self.watches, self.metrics, self.conn, key(path), mode)
     }
 
@@ -154,7 +155,10 @@ impl<'a> Reading<'a> {
                 Ok(())
             }
             Read::List(list) => match (self.view.readable(&list.path), Announcements::children(&list.path)) {
-                (Err(ErrorCode::NoNode), Some(paths)) => self.list_announced(w, list, paths),
+                // A recursive deletion by a ZooKeeper client must not find children below a znode that does not exist.
+                (Err(ErrorCode::NoNode), Some(paths)) if paths.is_empty() || self.flags_read != FlagsRead::Never => {
+                    self.list_announced(w, list, paths)
+                }
                 (node, _) => self.list(w, list, &node?),
             },
             Read::ListRecursive { path, limit } => self.list_recursive(w, self.view.readable(path)?, *limit as usize),

@@ -1,24 +1,34 @@
 //! Turns Keeper's writes into ZooKeeper's own transactions, in the form that `extension::Done` describes.
 
 use std::borrow::Cow;
+use std::cell::Cell;
 
-use ringkeeper_wire::base::{ErrorCode, Perms, Stat};
+use ringkeeper_wire::base::{ErrorCode, Perms, Stat, path};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::txn::Txn;
 
 use super::Prep;
 
+/// What the recursive removals of one multi may take.
+#[doc(hidden)]
+pub struct RemovalRoom {
+    /// With more transactions in the multi, or longer paths, a removal fails with MarshallingError.
+    pub count_max: usize,
+    pub bytes_max: usize,
+    /// The znodes that may still be visited. A removal that has more fails with ThrottledOp.
+    pub visits: Cell<usize>,
+}
+
 impl Prep<'_> {
     /// The transaction that takes the place of an operation that changes nothing.
     const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
 
-    /// Appends the transactions for one operation of a multi. A recursive removal fails with MarshallingError if the
-    /// multi would get more than `count_max` of them, or paths of more than `bytes_max`.
+    /// Appends the transactions for one operation of a multi.
     #[doc(hidden)]
     pub fn prepare_write<'a>(
         &self,
         op: &Write<'a>,
-        (count_max, bytes_max): (usize, usize),
+        room: &RemovalRoom,
         txns: &mut Vec<Txn<'a>>,
     ) -> Result<(), ErrorCode> {
         use ErrorCode::*;
@@ -37,11 +47,14 @@ impl Prep<'_> {
                 let txn = self.check(path.clone(), *version)?;
                 if is_like(&self.node(path)?.stat(), stat) { Ok(txn) } else { Err(BadVersion) }
             }
+            // To `delete` it would be a missing znode, which is a success here.
+            Write::TryRemove { path, .. } | Write::RemoveRecursive { path, .. } if !path::is_valid(path) => {
+                Err(BadArguments)
+            }
             Write::TryRemove { path, version } => {
                 unless(&[NoNode, BadVersion, NotEmpty], self.delete(path.clone(), *version))
             }
             Write::RemoveRecursive { path, limit } => {
-                let room = (count_max.saturating_sub(txns.len()), bytes_max);
                 unless(&[NoNode], self.remove_recursive(path, *limit, room, txns).map(|()| Prep::NOTHING))
             }
         }?;
@@ -54,7 +67,7 @@ impl Prep<'_> {
         &self,
         path: &str,
         limit: u32,
-        (count_max, bytes_max): (usize, usize),
+        room: &RemovalRoom,
         txns: &mut Vec<Txn<'_>>,
     ) -> Result<(), ErrorCode> {
         let mut doomed = vec![self.deletable(path)?];
@@ -62,12 +75,16 @@ impl Prep<'_> {
         if count > limit as usize {
             return Err(ErrorCode::NotEmpty);
         }
+        if count > room.count_max.saturating_sub(txns.len()) {
+            return self.require(&doomed[0], Perms::DELETE).and(Err(ErrorCode::MarshallingError));
+        }
+        room.visits.set(room.visits.get().checked_sub(count).ok_or(ErrorCode::ThrottledOp)?);
         let mut bytes = 0;
         for at in 0..count {
             let node = doomed[at];
             self.require(&node, Perms::DELETE)?;
             bytes += node.znode().path_bytes().len();
-            if count > count_max || bytes > bytes_max {
+            if bytes > room.bytes_max {
                 return Err(ErrorCode::MarshallingError);
             }
             doomed.extend(self.tree.child_nodes(&node));

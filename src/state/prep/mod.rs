@@ -9,6 +9,8 @@ mod former;
 
 use std::borrow::Cow;
 
+#[doc(hidden)]
+pub use extension::RemovalRoom;
 use ringkeeper_wire::base::{ErrorCode, Id, Perms, path};
 use ringkeeper_wire::codec::extension::announced;
 use ringkeeper_wire::codec::request::{MultiOp, RawAcl, Request};

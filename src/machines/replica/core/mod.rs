@@ -20,6 +20,7 @@ mod multi;
 mod order;
 mod past;
 mod reaper;
+mod removals;
 mod restoring;
 mod sessions;
 mod slow;
@@ -37,6 +38,7 @@ use expiry_clock::ExpiryClock;
 pub use order::sync_echo;
 pub use past::{HistoryState, Unreadable};
 use reaper::Reaper;
+use removals::Removals;
 pub use restoring::Restore;
 use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use ringkeeper_state::mail::ToReplica;
@@ -91,6 +93,7 @@ pub struct Core {
     pub expiry_clock: ExpiryClock,
     pub snapshots: Snapshots,
     reaper: Reaper,
+    removals: Removals,
     capacity: Capacity,
     pub telemetry: Telemetry,
     /// Limits the log lines about refused requests.
@@ -148,6 +151,7 @@ impl Core {
             expiry_clock,
             snapshots: Snapshots::new(settings.snapshots.clone(), snapshots, seed, now.mono),
             reaper: Reaper::new(settings.reaper.clone(), now.mono),
+            removals: Removals::default(),
             capacity: Capacity::new(settings.shard_count),
             telemetry: Telemetry::new(settings.shard_count, now),
             refusal_log: Throttle::new(1, 10_000),

@@ -3,6 +3,7 @@
 //! Each operation is validated and applied in turn, so the next sees its effect; a savepoint in the tree takes
 //! everything back when one fails. ZK: PrepRequestProcessor.pRequestHelper, case multi.
 
+use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{Body, Changes, Submit};
 use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{ErrorCode, Now};
@@ -60,8 +61,10 @@ impl Core {
             failed = Some((at, self.on_tree_full(submit.session, now)));
         }
         if let Some((at, code)) = failed {
-            if code == ErrorCode::MarshallingError {
-                self.on_removal_too_large(submit.session, now);
+            match code {
+                ErrorCode::MarshallingError => self.on_removal_too_large(submit.session, now),
+                ErrorCode::ThrottledOp => self.telemetry.metrics.meet(Limit::Multi),
+                _ => {}
             }
             changes.clear();
             slots.clear();

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
-use ringkeeper_state::prep::Prep;
+use ringkeeper_state::prep::{Prep, RemovalRoom};
 use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -82,8 +82,11 @@ impl Core {
         let Ok(ops) = Write::decode_multi(Reader::new(&submit.body)) else {
             return self.refuse(submit, ErrorCode::MarshallingError, now);
         };
-        let room = (self.settings.multi_ops_max, self.settings.record_bytes_max);
+        let (count_max, bytes_max) = (self.settings.multi_ops_max, self.settings.record_bytes_max);
+        let allowed = self.removals.allowance(submit, count_max, self.last_committed);
+        let room = &RemovalRoom { count_max, bytes_max, visits: allowed.into() };
         self.propose_multi(submit, &ops, ephemerals, now, |prep, op, txns| prep.prepare_write(op, room, txns));
+        self.removals.charge(submit, allowed - room.visits.get(), self.last_proposed);
     }
 
     /// Proposes a single operation that has passed validation.

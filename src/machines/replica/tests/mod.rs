@@ -12,6 +12,7 @@ mod members;
 mod observing;
 mod order;
 mod read_only;
+mod removals;
 mod session_ids;
 mod small_disk;
 

@@ -109,3 +109,21 @@ fn an_index_that_does_not_fit_is_refused_before_or_while_it_is_built() {
         assert_eq!(rig.shard.name_indexes.bytes(), 0);
     }
 }
+
+#[test]
+fn indexes_that_find_no_room_do_not_pile_up() {
+    let (mut rig, _) = with_children(5000, 490_000);
+    let (conns, mut refusals) = (Vec::from_iter((0..10).map(|_| rig.connect())), 0);
+    conns.iter().for_each(|conn| ask_for_page(&mut rig, *conn, ""));
+    for _ in 0..2000 {
+        rig.end_turn();
+        for conn in &conns {
+            if !rig.output(*conn).is_empty() {
+                refusals += 1;
+                ask_for_page(&mut rig, *conn, "");
+            }
+        }
+        assert!(rig.shard.name_indexes.garbage_count() <= 5000);
+    }
+    assert!(refusals >= 30, "{refusals}");
+}

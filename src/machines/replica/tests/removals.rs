@@ -1,0 +1,56 @@
+//! Recursive removals that come faster than they are committed.
+
+use ringkeeper_state::mail::Body;
+use ringkeeper_wire::base::ErrorCode::{self, NoNode, ThrottledOp};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::extension::{Done, Extension, Write};
+use ringkeeper_wire::codec::reply::{multi_end, multi_header};
+
+use super::members::*;
+use super::*;
+
+/// A removal that is carried out and then taken back.
+fn in_vain(path: &str) -> Bytes {
+    encoded(|w| {
+        for (code, path) in [(Extension::RemoveRecursive.code(), path), (OpCode::Check.code(), "/missing")] {
+            multi_header(w, code, 0);
+            w.string(path);
+            w.i32(-1);
+        }
+        multi_end(w);
+    })
+}
+
+fn errors(members: &mut Members, client: Origin) -> Vec<ErrorCode> {
+    let request = in_vain("/t");
+    let ops = Write::decode_multi(Reader::new(&request)).unwrap();
+    let error = |answer| match answer {
+        AnswerKind::Reply { body: Body::Encoded(slots), .. } => Done::split(&ops, &slots).err().unwrap(),
+        other => panic!("{other:?}"),
+    };
+    members.answers(FOLLOWER, client).into_iter().map(error).collect()
+}
+
+#[test]
+fn the_work_between_two_commits_is_bounded_and_one_session_cannot_take_it_all() {
+    let mut members = Members::serving(|_| {});
+    members.replicas[LEADER].core.settings.multi_ops_max = 50;
+    let clients = [1, 2, 3, 4].map(|slot| members.client(FOLLOWER, slot, 10_000));
+    let mut xids = 1..;
+    let mut ask = |members: &mut Members, client: usize, op, body| {
+        members.submit(FOLLOWER, clients[client], xids.next().unwrap(), op, body);
+    };
+    for path in ["/t".to_owned()].into_iter().chain((1..50).map(|number| format!("/t/{number}"))) {
+        ask(&mut members, 0, OpCode::Create, create(&path, 0));
+    }
+    members.run_until_idle();
+    members.answers(FOLLOWER, clients[0].0);
+    for _ in 0..2 {
+        for (client, path) in [(0, "/t"), (0, "/t"), (1, "/t"), (2, "/t"), (3, "/t"), (0, "/t/1")] {
+            ask(&mut members, client, OpCode::Multi, in_vain(path));
+        }
+        members.run_until_idle();
+        let told = clients.map(|client| errors(&mut members, client.0));
+        assert_eq!(told, [vec![NoNode, ThrottledOp, NoNode], vec![NoNode], vec![NoNode], vec![ThrottledOp]]);
+    }
+}
