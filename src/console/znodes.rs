@@ -82,6 +82,16 @@ impl Names {
         }
     }
 
+    /// The place of `name` among all names that contain `filter`, or of the next one if it is gone.
+    fn place_of(&self, name: &str, filter: &str, reverse: bool) -> usize {
+        let before = self.behind(name, !reverse);
+        if filter.is_empty() {
+            before.len()
+        } else {
+            before.iter().filter(|it| self.text[(*it).clone()].contains(filter)).count()
+        }
+    }
+
     /// How many names follow `after` and contain `filter`, and a page of them.
     fn page(&self, after: &str, filter: &str, offset: usize, reverse: bool) -> (usize, Vec<String>) {
         let places = self.behind(after, reverse);
@@ -130,9 +140,13 @@ pub(super) struct Page {
     filter: String,
     offset: usize,
     reverse: bool,
+    /// A name, and the place that it had. The page moves with it, so that a list stands still while names come and go.
+    anchor: String,
+    anchor_at: u32,
 }
 
-pub(super) async fn children(user: User, Query(Page { path, after, filter, offset, reverse }): Query<Page>) -> Answer {
+pub(super) async fn children(user: User, Query(page): Query<Page>) -> Answer {
+    let Page { path, after, filter, offset, reverse, anchor, anchor_at } = page;
     let (console, parent) = (&user.console, user.read(&path).await?);
     let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
         Arc::new(list(console, &parent).await?)
@@ -144,7 +158,13 @@ pub(super) async fn children(user: User, Query(Page { path, after, filter, offse
             .get_or_revalidate((path.clone(), parent.stat.czxid), is_unchanged, list(console, &parent))
             .await?
     };
-    let ((total, page), filter) = compute(move || (names.page(&after, &filter, offset, reverse), filter)).await;
+    let ((total, page), filter, offset, shift) = compute(move || {
+        let shift =
+            if anchor.is_empty() { 0 } else { names.place_of(&anchor, &filter, reverse) as isize - anchor_at as isize };
+        let offset = offset.saturating_add_signed(shift);
+        (names.page(&after, &filter, offset, reverse), filter, offset, shift)
+    })
+    .await;
     let paths: Vec<String> = page.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))).collect();
     let infos: Vec<_> =
         console.slice(0, move |shard| paths.iter().map(|path| shard.tree().info(path)).collect()).await?;
@@ -156,5 +176,7 @@ pub(super) async fn children(user: User, Query(Page { path, after, filter, offse
         None => json!({ "name": name, "kind": "not found" }),
     };
     let rows: Value = page.iter().zip(infos).map(row).collect();
-    Ok(Json(json!({ "total": total, "offset": offset, "filter": filter, "reverse": reverse, "rows": rows })))
+    Ok(Json(
+        json!({ "total": total, "offset": offset, "shift": shift, "filter": filter, "reverse": reverse, "rows": rows }),
+    ))
 }

@@ -139,6 +139,11 @@ def three_hundred_thousand_children(_, browser):
         page.locator(".list").evaluate("list => list.scrollTop = (list.scrollHeight - list.clientHeight) / 2")
         expect(page.get_by_role("option", name="n150000")).to_be_in_viewport()
         assert rows.count() < 40
+        for change, total in (zk.create, "300,120 children"), (zk.delete, "300,000 children"):
+            for number in range(120):
+                change(f"/big/a{number}")
+            expect(page.locator(".children h2")).to_have_text(total)
+            expect(page.get_by_role("option", name="n150000")).to_be_in_viewport()
         page.get_by_label("Filter the children").fill("n12345")
         expect(rows.locator(".name")).to_have_text([f"n12345{digit}" for digit in range(10)])
         zk.delete("/big/n123450")

@@ -6,7 +6,7 @@ import { bytes, childOf, count, parentOf, plain, plural, treeUrl } from '../form
 import { Badge, Empty, Failure, Icon } from '../parts.js';
 
 const ROW = 32;
-/** The server sends 200 rows. They begin at a multiple of this. */
+/** The server sends 200 rows. The next ones are fetched when the list has moved by so many. */
 const STEP = 50;
 /** Browsers cannot lay out much more. A longer list moves more than a pixel for each pixel of scrolling. */
 const PIXELS_MAX = 8e6;
@@ -23,9 +23,14 @@ export function Children({ path, chosen }) {
   const [reverse, setReverse] = useState(false);
   const [{ top, height }, setView] = useState({ top: 0, height: 0 });
   const [wanted, setCursor] = useState(0);
-  const offset = useRef(0);
+  const [offset, anchor, shown] = [useRef(0), useRef(), useRef()];
   // One request at a time, for wherever the list is by then: dragging the scrollbar builds no queue.
-  const ask = () => (pending.current ??= get('children', { path, filter, reverse, offset: offset.current }).finally(() => (pending.current = null)));
+  const fetchRows = async () => {
+    const before = shown.current;
+    const page = await get('children', { path, filter, reverse, offset: offset.current, ...anchor.current });
+    return before === shown.current ? page : { ...page, shift: 0 };
+  };
+  const ask = () => (pending.current ??= fetchRows().finally(() => (pending.current = null)));
   const { data, error, reload } = usePoll(ask, chosen, 2000);
 
   const total = data?.total ?? 0;
@@ -36,11 +41,20 @@ export function Children({ path, chosen }) {
   const places = Array.from({ length: Math.max(0, Math.min(Math.ceil(height / ROW) + 1, total - first)) }, (_, at) => first + at);
   const rowAt = place => data?.rows[place - data.offset];
   offset.current = Math.max(0, Math.floor(first / STEP) - 1) * STEP;
+  // The first name in view keeps its place on the screen while others come and go above it.
+  const isCurrent = data?.filter === filter && data?.reverse === reverse;
+  anchor.current = first > 0 && isCurrent && rowAt(first) ? { anchor: rowAt(first).name, anchor_at: first } : {};
 
   const measure = () => setView({ top: box.current.scrollTop, height: box.current.clientHeight });
   useLayoutEffect(() => {
-    if (data && (data.offset !== offset.current || data.filter !== filter || data.reverse !== reverse)) reload();
-  }, [data, offset.current, filter, reverse]);
+    const shift = data !== shown.current && isCurrent && top > 0 ? data.shift : 0;
+    shown.current = data;
+    if (shift) {
+      box.current.scrollTop = top + (shift * ROW) / stretch;
+      setCursor(Math.max(0, wanted + shift));
+      measure();
+    } else if (data && (!isCurrent || data.offset > first || Math.abs(data.offset - offset.current) >= STEP)) reload();
+  }, [data, first, filter, reverse]);
   useLayoutEffect(() => {
     const sizes = new ResizeObserver(measure);
     sizes.observe(box.current);
