@@ -467,7 +467,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.historyHours", Ours, "24", Honoured(Judged(super::history::hours)), "how far back the past of znodes, deleted values included, can be read; hours, or with a suffix s, m, h, d; 0 = off"),
     key("ringkeeper.historyMb", Ours, "1024", Honoured(Reading::Native(0, KIB / 1024, |_, _| {})), "MiB of journal and snapshots that the history may reach back over, and that a purge spares for it; 0 = off"),
     key("ringkeeper.historyForget", Ours, "", Honoured(Judged(super::history::forget)), "paths, with commas between them, whose past this server shows to nobody, with all below them"),
-    key("ringkeeper.backupMbPerSecond", Ours, "100", Honoured(Reading::Native(0, U32_MAX, |_, _| {})), "MiB a second at which a backup is sent, so that it leaves CPU and network to the clients; 0 = no limit"),
+    key("ringkeeper.backupMbPerSecond", Ours, "50", Honoured(Reading::Native(0, U32_MAX, |_, _| {})), "MiB a second at which a backup is sent, so that it leaves CPU and network to the clients; 0 = no limit"),
     key("ringkeeper.auditFile", Ours, "", Honoured(Text(|d, v| d.config.audit.file = secure::file(v))), "file of the audit log; zookeeper_audit.log in dataDir when unset"),
     key("ringkeeper.auditFileMb", Ours, "10", Honoured(Reading::Native(1, KIB / 1024, |d, v| d.config.audit.file_bytes = (v as u64) << 20)), "MiB; a longer file of the audit log is set aside as NAME.1"),
     key("ringkeeper.auditOldFiles", Ours, "10", Honoured(Reading::Native(1, 1000, |d, v| d.config.audit.old_files = v as u32)), "files of the audit log that are kept beside the newest"),

@@ -8,6 +8,7 @@
 
 import argparse
 import json
+import os
 import statistics
 import subprocess
 import sys
@@ -87,11 +88,17 @@ def query(options: argparse.Namespace) -> None:
 
 
 def backup(options: argparse.Namespace) -> None:
+    # The load spins, so it has a CPU of its own. Beside it the command would starve, and the backup would cost nothing.
+    serving_cpu, loading_cpu, *_ = sorted(os.sched_getaffinity(0))
+    os.sched_setaffinity(0, {serving_cpu})
     with serving("snapCount=1000000000\nsnapSizeLimitInKb=0\n") as (server, reach):
+        os.sched_setaffinity(0, {loading_cpu})
         bench(server, f"--measure load-znodes --count {int((options.millions or 10) * 1e6)}")
         wait_for_indexes(server)
-        # The command checks what it receives. On another machine that would take no CPU from the server or the load.
-        save = ["chrt", "--idle", "0", BINARY, "backup", "save", "-", *reach]
+        # The command checks what it receives. On another machine that would take no CPU from the server.
+        # The kernel may share a CPU between sessions first, whatever their priorities.
+        politely = f'echo 19 > /proc/self/autogroup; exec taskset -c {serving_cpu} chrt --idle 0 "$@"'
+        save = ["setsid", "--wait", "sh", "-c", politely, "-", BINARY, "backup", "save", "-", *reach]
         began = time.monotonic()
         subprocess.run(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
         # The load is measured for as long as a backup takes without it, so it never outlasts one.
@@ -99,16 +106,19 @@ def backup(options: argparse.Namespace) -> None:
         load = f"-c 16 --rate 10000 --warmup 200ms --duration {seconds * 1000:.0f}ms"
         calm, busy, took = [], [], []
         for number in range(options.rounds):
-            calm.append(bench(server, f"{load} --root /calm{number}")["all"]["p99_us"])
+            calm.append(bench(server, f"{load} --root /calm{number}")["all"])
             began = time.monotonic()
             with subprocess.Popen(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as saving:
-                busy.append(bench(server, f"{load} --root /saving{number}")["all"]["p99_us"])
+                busy.append(bench(server, f"{load} --root /saving{number}")["all"])
                 told = saving.communicate()[1]
             assert saving.returncode == 0, told
             took.append(time.monotonic() - began)
         print(f"a backup takes {seconds:.1f} s; beside the load {spread(took, '.1f')} s")
-        print(f"p99 of 10:1 at 10,000 a second: {spread(calm, '.0f')} us; during a backup {spread(busy, '.0f')} us")
-        print(f"during a backup, to just before: {spread([during / before for before, during in zip(calm, busy, strict=True)], '.2f')}")
+        for name in "p50", "p90", "p99":
+            before, during = ([it[f"{name}_us"] for it in rounds] for rounds in (calm, busy))
+            ratios = [one / other for one, other in zip(during, before, strict=True)]
+            print(f"{name} of 10:1 at 10,000 a second: {spread(before, '.0f')} us; during a backup {spread(during, '.0f')} us; "
+                  f"to just before {spread(ratios, '.2f')}")
 
 
 def main() -> None:
