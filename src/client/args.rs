@@ -17,7 +17,7 @@ pub struct ConnectArgs {
         long,
         global = true,
         env = "RINGKEEPER_SERVER",
-        default_value = "127.0.0.1:2181",
+        default_value = ConnectArgs::DEFAULT_SERVER,
         value_name = "HOST:PORT"
     )]
     pub server: String,
@@ -54,6 +54,9 @@ enum Method {
 }
 
 impl ConnectArgs {
+    #[doc(hidden)]
+    pub const DEFAULT_SERVER: &str = "127.0.0.1:2181";
+
     /// Reads the files that the options name. Errors: what is wrong with which option.
     pub fn options(&self) -> Result<Options, String> {
         let mut stores = self.stores.clone();

@@ -47,6 +47,9 @@ fn with_scheme<T>(
     server: &str,
     attempt: impl Fn(&Options, &PeerAddress) -> Result<T, Error>,
 ) -> Result<T, Error> {
+    if server.contains(',') {
+        return Err(Error::Unreachable(format!("{server}: this command asks one admin port; name it with --admin")));
+    }
     let (tls, address) = match (server.split_once("://"), &options.tls) {
         (None, tls) => (tls.clone(), server),
         (Some(("http", address)), _) => (None, address),

@@ -112,15 +112,14 @@ fn check_super_user(control: &Control, ids: &[Id]) -> Result<(), Failure> {
 }
 
 async fn await_commit(control: &Control, session: SessionId) -> Result<(), Failure> {
-    // The first zxid at which the session was seen to be gone. A new leader may bring it back.
     let mut gone_by = None;
     loop {
-        let (gone, committed) = control
+        let has_ended;
+        (has_ended, gone_by) = control
             .machines
-            .replica(move |replica, _, _| (replica.session_gone_by(session), replica.last_committed()))
+            .replica(move |replica, _, _| (replica.has_session_ended(session, &mut gone_by), gone_by))
             .await?;
-        gone_by = gone.map(|zxid| gone_by.unwrap_or(zxid));
-        if gone_by.is_some_and(|zxid| zxid <= committed) {
+        if has_ended {
             return Ok(());
         }
         sleep(POLL_INTERVAL).await;

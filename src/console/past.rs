@@ -52,6 +52,7 @@ struct Asked {
     subtree: Option<String>,
     session: Option<String>,
     since: Option<String>,
+    until: Option<String>,
     before: Option<String>,
     limit: Option<String>,
     at: Option<String>,
@@ -83,6 +84,7 @@ async fn show_changes(user: User, Query(asked): Query<Asked>) -> Result<Response
         path: asked.path.or(session.map(|_| "/".to_owned())).ok_or_else(|| bad_request("name a path, or a session"))?,
         session,
         since: moment("since", &asked.since)?,
+        until: moment("until", &asked.until)?,
         before: parsed("before", &asked.before, "a zxid like 0x1f", parse_hex)?.map(Zxid),
         limit: parsed("limit", &asked.limit, "a number above 0", limit)?.unwrap_or(LIMIT),
     };

@@ -29,6 +29,8 @@ pub struct Query {
     pub session: Option<SessionId>,
     /// Only what came after the state of this moment.
     pub since: Option<Moment>,
+    /// Nothing that came after the state of this moment.
+    pub until: Option<Moment>,
     /// Only transactions with lower zxids.
     pub before: Option<Zxid>,
     /// A transaction is not cut in two, so the list may be longer.
@@ -169,7 +171,20 @@ impl Source<'_> {
                 found => found.map(|(at, jump)| (Some(at.map_or(from.0, |it| it.0)), Vec::from_iter(jump)))?,
             },
         };
-        let through = query.before.map_or(self.through, |before| Zxid(before.0.saturating_sub(1)).min(self.through));
+        let until = match query.until {
+            None => self.through,
+            Some(Moment::Zxid(zxid)) if zxid >= from.0 => zxid.min(self.through),
+            Some(Moment::Time(time)) if time >= from.1 => match timeline.at_time(time, from.0) {
+                Err(Error::Damaged(gap)) => gap.through,
+                found => {
+                    let (at, jump) = found?;
+                    caveats.extend(jump);
+                    at.map_or(from.0, |it| it.0)
+                }
+            },
+            Some(_) => return Err(Error::TooOld { from, why }),
+        };
+        let through = query.before.map_or(until, |before| Zxid(before.0.saturating_sub(1)).min(until));
         let after = since.map_or(from.0, |since| since.max(from.0));
         let mut listing = Listing { timeline: &timeline, query, after, through, gaps: Vec::new(), caveats: Vec::new() };
         let (mut changes, has_more) = listing.list(asker)?;

@@ -31,6 +31,8 @@ impl Moment {
     /// Errors: a sentence for the user.
     pub fn parse(text: &str, now: WallMs) -> Result<Moment, String> {
         let lower = text.trim().to_ascii_lowercase();
+        // As `date +%s` prints it. In milliseconds that would be a day in 1970.
+        let is_seconds = lower.len() == 10 && lower.bytes().all(|byte| byte.is_ascii_digit());
         let moment = if lower == "now" {
             Some(Moment::Time(now))
         } else if let Some(rest) = lower.strip_prefix("before") {
@@ -38,7 +40,7 @@ impl Moment {
         } else if let Some(span) = lower.strip_suffix("ago") {
             milliseconds(span).and_then(|ms| now.0.checked_sub(ms)).map(|ms| Moment::Time(WallMs(ms.max(0))))
         } else if lower.bytes().all(|byte| byte.is_ascii_digit()) {
-            lower.parse().ok().map(|ms| Moment::Time(WallMs(ms)))
+            lower.parse().ok().filter(|_| !is_seconds).map(|ms| Moment::Time(WallMs(ms)))
         } else {
             zxid(&lower).map(|zxid| Moment::Zxid(Zxid(zxid))).or_else(|| date(&lower).map(Moment::Time))
         };
@@ -46,6 +48,7 @@ impl Moment {
             let advice = match () {
                 () if date(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
                 () if milliseconds(&lower).is_some() => "add the word ago, as in '2h ago'",
+                () if is_seconds => "a number counts milliseconds since 1970, so add 000",
                 () => FORMS,
             };
             format!("{:?} names no moment; {advice}", &text[..text.floor_char_boundary(64)])

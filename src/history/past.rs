@@ -39,9 +39,9 @@ impl Source<'_> {
             return Err(Error::Hidden(top.to_owned()));
         }
         let mut caveats = Vec::from_iter(jump);
-        let is_shown = |path: &str| znodes.binary_search_by(|znode| znode.path.as_str().cmp(path)).is_ok();
+        // Also one whose parent did not exist then: an undo would delete it with that parent.
         for forgotten in self.bounds.forgotten.iter().filter(|it| scope.has(it)) {
-            if asker.is_none() || path::parent(forgotten).is_some_and(is_shown) {
+            if !hidden.iter().any(|above| is_within(forgotten, above)) {
                 caveats.push(format!("The past of {forgotten} is forgotten, by ringkeeper.historyForget."));
                 hidden.push(forgotten.clone());
             }

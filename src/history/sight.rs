@@ -1,7 +1,7 @@
 //! Who may see the past. A znode of then is shown to somebody who could read it then, and can read it now.
 //!
 //! For a znode that is gone, "now" is the last ACL that it was given, and the ACL of its nearest ancestor that exists.
-//! So closing a znode, or a folder, closes its past, too.
+//! So closing a znode closes its past, and closing a folder that of its deleted children, for as long as it exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,16 +63,15 @@ struct Rights {
 /// The rights of today, for some paths.
 struct Today<'a> {
     present: BTreeMap<&'a str, (Present, Rights)>,
-    /// Each setACL since the oldest moment in question.
+    /// The last setACL of each znode that has had the path, since the oldest moment in question.
     given: BTreeMap<&'a str, Vec<(Zxid, Rights)>>,
 }
 
 impl Today<'_> {
     fn rights(&self, path: &str, then: Zxid) -> Rights {
         let (present, now) = &self.present[path];
-        // The ACL of a namesake says nothing of the znode that is gone.
-        let is_of_then = |(zxid, _): &&(Zxid, Rights)| *zxid > then && present.czxid.is_none_or(|czxid| *zxid <= czxid);
-        let last = self.given.get(path).and_then(|given| given.iter().rev().find(is_of_then));
+        // A later namesake must not open the past of the znode that is gone.
+        let last = self.given.get(path).and_then(|given| given.get(given.partition_point(|(zxid, _)| *zxid <= then)));
         match last.filter(|_| !present.was_there_at(then)) {
             Some((_, last)) => Rights { reads: now.reads && last.reads, admins: now.admins && last.admins },
             None => *now,
@@ -109,10 +108,13 @@ impl Sight<'_> {
                 Some(&[Key::ACLS]),
                 &mut |Entry { header, txn, .. }| {
                     each_write(txn, &mut |write| {
-                        if let (Txn::SetAcl { acl, .. }, Some(given)) = (write.txn, today.given.get_mut(write.path)) {
-                            // Only the last one before the living znode was created counts.
+                        if let (Txn::SetAcl { acl, version, .. }, Some(given)) =
+                            (write.txn, today.given.get_mut(write.path))
+                        {
+                            // Those of the living znode do not count. Each znode numbers its own from 1.
                             if today.present[write.path].0.czxid.is_none_or(|czxid| header.zxid <= czxid) {
-                                *given = vec![(header.zxid, self.rights(acl))];
+                                given.pop_if(|_| *version != 1);
+                                given.push((header.zxid, self.rights(acl)));
                             }
                         }
                     });

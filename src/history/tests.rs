@@ -73,7 +73,7 @@ fn closed() -> Vec<Acl> {
 }
 
 fn subtree(path: &str) -> Query {
-    Query { path: path.into(), is_subtree: true, session: None, since: None, before: None, limit: 1000 }
+    Query { path: path.into(), is_subtree: true, session: None, since: None, until: None, before: None, limit: 1000 }
 }
 
 impl Server {
@@ -123,7 +123,8 @@ impl Server {
     }
 
     fn set_acl(&mut self, path: &str, acl: &[Acl]) -> i64 {
-        self.write(Txn::SetAcl { path: path.into(), acl: acl.into(), version: 1 })
+        let version = self.tree.get(path).unwrap().stat().aversion + 1;
+        self.write(Txn::SetAcl { path: path.into(), acl: acl.into(), version })
     }
 
     fn delete(&mut self, path: &str) -> i64 {
@@ -297,6 +298,30 @@ fn acls_of_then_and_of_now_both_judge() {
 }
 
 #[test]
+fn a_znode_that_is_gone_is_judged_by_its_own_last_acl() {
+    let mut server = Server::new();
+    let lives = [vec![closed()], vec![closed(), OPEN_ACL.to_vec()]].map(|lists| {
+        let created = server.create("/a", &OPEN_ACL);
+        lists.iter().for_each(|acl| _ = server.set_acl("/a", acl));
+        server.delete("/a");
+        created
+    });
+    let errors = lives.map(|then| server.source().past("/a", zxid(then), None, Some(&server)).err());
+    assert_eq!(errors, [Some(Error::Hidden("/a".into())), None]);
+}
+
+#[test]
+fn a_list_ends_at_a_moment_whose_state_is_damaged() {
+    let mut server = Server::counting();
+    let (file, at) = server.batch_of(23);
+    file[at + 110] ^= 1;
+    assert!(server.value(zxid(28)).is_err());
+    for until in [zxid(28), time(28_000)] {
+        assert_eq!(server.zxids(&Query { until: Some(until), ..subtree("/a") }, None).0.last(), Some(&28));
+    }
+}
+
+#[test]
 fn a_reader_who_is_no_admin_gets_no_hashes() {
     let mut server = Server::new();
     server.create("/a", &[closed(), vec![Acl { perms: Perms::READ, id: Id::new("world", "anyone") }]].concat());
@@ -313,6 +338,8 @@ fn a_forgotten_subtree_is_hidden_from_everybody() {
     let past = server.source().past("/t", zxid(4), None, None).unwrap();
     assert_eq!((past.znodes.len(), past.hidden), (2, vec!["/t/key".to_owned()]));
     assert_eq!(server.source().past("/t/key/a", zxid(4), None, None), Err(Error::Forgotten("/t/key/a".into())));
+    server.bounds.forgotten = vec!["/t/key/a".into()];
+    assert_eq!(server.source().past("/t", zxid(1), None, Some(&server)).unwrap().hidden, ["/t/key/a"]);
 }
 
 #[test]

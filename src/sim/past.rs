@@ -93,6 +93,7 @@ impl Examiner<'_> {
             is_subtree: rng.chance(600),
             session: rng.chance(200).then_some(header.session),
             since: rng.chance(300).then_some(at),
+            until: None,
             before: None,
             limit: 1 + rng.below(200) as usize,
         };

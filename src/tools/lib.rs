@@ -1,6 +1,7 @@
 //! The commands of the binary other than the server: [`shell`] for znodes, [`mod@bench`] for load, [`operate`] for
 //! disks and members.
 
+mod admin_list;
 pub mod backup;
 pub mod bench;
 pub mod end_session;

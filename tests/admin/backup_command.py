@@ -18,7 +18,7 @@ from datetime import datetime
 from pathlib import Path
 
 from backups import fill, tree
-from kazoo.security import make_acl
+from kazoo.security import make_acl, make_digest_acl
 from lib import servers
 from rig import CERTIFICATES, NO_RATE_LIMIT, PATIENCE, STORES, Server, ensemble, serving, until
 
@@ -165,6 +165,30 @@ def test_one_subtree_comes_back_into_the_living_tree():
         assert not client.exists("/team")
         backup("restore", here / "backup", "--path", "/team/app", "--yes", via=[server])
         assert values(server) == wanted
+
+
+def test_two_ensembles_in_the_options_are_both_left_alone():
+    with Server() as one, Server() as other, folder() as here:
+        snapshots = set(one.directory.rglob("*snapshot*"))
+        with one.client() as client:
+            client.create("/saved")
+        backup("save", here / "backup", via=[one])
+        assert set(one.directory.rglob("*snapshot*")) == snapshots
+        for server in one, other:
+            write(server, b"living")
+        before = [tree(one), tree(other)]
+        mixed = ["restore", here / "backup", "--yes", "--admin", f"127.0.0.1:{one.admin}", "--server", f"127.0.0.1:{other.port}"]
+        for more in [], ["--path", "/"]:
+            done = subprocess.run(words(*mixed, *more), capture_output=True, text=True, timeout=PATIENCE)
+            assert done.returncode and "another ensemble" in done.stderr, done
+        assert [tree(one), tree(other)] == before
+
+
+def test_a_password_may_have_blanks():
+    with Server() as server, server.client() as client, folder() as here:
+        client.set_acls("/", [make_digest_acl("ann", "two words", all=True)])
+        for password, fails in ("two others", ["RK7013"]), ("two words", None):
+            backup("save", here / "backup", "--user", "ann", via=[server], env=os.environ | {"RINGKEEPER_PASSWORD": password}, fails=fails)
 
 
 def test_apache_gives_a_backup_and_takes_no_restore():
@@ -332,4 +356,5 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             following.reach(last.mzxid)
         with Server() as empty, Following(directory, via=[empty]):
             assert "whole: 5 znodes" in backup("verify", directory)
+        backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"

@@ -200,7 +200,7 @@ def moments_and_paths_that_are_refused(rig):
         (["/a", "--to", "03:00"], 2, "names no moment"), (["/a", "--to", "2026-03-01 03:00"], 2, "add the time zone"),
         (["/a", "--to", "2999-01-01T00:00:00Z"], 2, "in the future"), (["/mark", "--to", "0x7fffffff00000001"], 9, "the newest zxid"),
         (["/zookeeper/quota", "--to", "now"], 2, "keep /zookeeper"), (["/never", "--to", mark(rig)], 3, "did not exist then"),
-        (["/mark", "--to", "2001-01-01T00:00:00Z"], 9, "the oldest state"),
+        (["/mark", "--to", "2001-01-01T00:00:00Z"], 9, "the oldest state"), (["/a", "--to", "1772334000"], 2, "add 000"),
         (["/a", "--to", "now", "--data-dir", "."], 2, "cannot be used with"),
     ]:
         has(run(rig, "undo", *words, "--yes", code=code).err, why)
@@ -232,6 +232,22 @@ def the_past_of_another_server(rig):
             then = mark(rig)
         has(run(rig, "undo", "/only-here", "--to", then, "--yes", "-s", f"127.0.0.1:{server.port}", code=9).err, "another ensemble")
         run(rig, "shell", "stat", "/only-here", **server.env)
+        rig.put({"/newer/than/all/there": b""})
+        has(run(rig, "undo", "/newer", "--to", "now", "--yes", "--admin", server.env["RINGKEEPER_ADMIN"], code=9).err, "another ensemble")
+        expect(rig.zk.exists("/newer/than/all/there"), "the subtree is deleted")
+    has(run(rig, "history", "/newer", "--admin", f"{server.env['RINGKEEPER_ADMIN']},127.0.0.1:{rig.admin_port}").out, "create")
+
+
+def undo_does_not_publish_what_it_removes(rig):
+    for user in ALICE, SUPER:
+        rig.put({(path := f"/shut-{user['RINGKEEPER_USER']}"): b"public"})
+        before, then = rig.dump(path), mark(rig)
+        rig.zk.set_acls(path, [HERS])
+        secret = rig.zk.set(path, b"secret").mzxid
+        run(rig, "undo", path, "--to", then, "--yes", **user)
+        same(rig.dump(path), before)
+        for zxid in range(secret, rig.zk.exists(path).mzxid):
+            run(rig, "shell", "cat", path, "--at", hex(zxid), code=6)
 
 
 def a_data_directory_alone(rig):
@@ -293,4 +309,5 @@ def the_consoles_undo(rig):
 
 CHECKS = [history_names_the_writer, reading_the_past, undo_brings_everything_back, undo_and_kinds_of_znodes, undo_leaves_what_is_hidden,
           undo_into_a_changing_tree, undo_that_stops_halfway, moments_and_paths_that_are_refused, a_server_without_a_history,
-          a_forgotten_path_is_not_deleted, the_past_of_another_server, a_data_directory_alone, the_consoles_undo]
+          a_forgotten_path_is_not_deleted, the_past_of_another_server, a_data_directory_alone, the_consoles_undo,
+          undo_does_not_publish_what_it_removes]

@@ -144,8 +144,11 @@ impl Control {
             return Err(Failure::new(StatusCode::UNAUTHORIZED, "Auth info is missing for the command"));
         };
         let caller = Caller::of(request);
-        let ids = match String::from_utf8_lossy(claim.as_bytes()).split(' ').collect::<Vec<_>>()[..] {
-            ["digest", secret] => digest_ids(&self.auth, secret.as_bytes()),
+        let ids = match String::from_utf8_lossy(claim.as_bytes()).splitn(2, ' ').collect::<Vec<_>>()[..] {
+            // Unlike in ZooKeeper, a password may have blanks.
+            ["digest", secret] if secret.split(':').next().is_some_and(|user| !user.contains(' ')) => {
+                digest_ids(&self.auth, secret.as_bytes())
+            }
             ["x509"] | ["x509", _] => caller.certificate.as_ref().map(|name| x509_ids(&self.auth, name)),
             ["ip"] | ["ip", _] => self.address_of(request).map(|address| vec![Id::new("ip", &address.to_string())]),
             _ => None,

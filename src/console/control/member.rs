@@ -1,13 +1,30 @@
 //! `GET /member`: who this server is, and who the others are. Needs no quorum.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Query, State};
+use ringkeeper_history::json::parse_hex;
 use ringkeeper_state::mail::SurveyKind;
+use ringkeeper_wire::base::SessionId;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{Control, Failure, readiness};
 
-pub(super) async fn show(State(control): State<Control>) -> Result<Json<Value>, Failure> {
+#[derive(Deserialize)]
+pub(super) struct Asked {
+    session: Option<String>,
+}
+
+/// `None`: this server cannot tell. It has no leader, or the session may be a local one.
+async fn has_session(control: &Control, session: Option<&str>) -> Result<Option<bool>, Failure> {
+    let Some(session) = session.and_then(parse_hex).map(SessionId) else { return Ok(None) };
+    let has_local = control.config.ensemble.is_some() && control.config.quorum.local_sessions_enabled;
+    let found = control.machines.replica(move |replica, _, _| replica.has_session(session)).await?;
+    Ok(found.filter(|has| *has || !has_local))
+}
+
+pub(super) async fn show(State(control): State<Control>, Query(asked): Query<Asked>) -> Result<Json<Value>, Failure> {
+    let has_session = has_session(&control, asked.session.as_deref()).await?;
     let report = control.machines.survey(SurveyKind::Totals).await?;
     let (replica, member) = (&report.replica, report.replica.member.as_ref());
     let port = |key| replica.host.setting(key).parse::<u16>().ok();
@@ -23,5 +40,6 @@ pub(super) async fn show(State(control): State<Control>) -> Result<Json<Value>, 
         "zxid": replica.last_zxid.to_string(),
         "ready": is_ready,
         "reason": reason,
+        "has_session": has_session,
     })))
 }

@@ -40,7 +40,7 @@ pub static ROUTES: &[Route] = &[
     everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
     everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum, has caught up and its disk answers, else 503; the reason as JSON"),
     everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
-    admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; needs no quorum"),
+    admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; with ?session=0x... whether its ensemble has that; needs no quorum"),
     admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
     admin("POST", "/end-session", || axum::routing::post(crate::end_session::by_command), "ends the session ?session=0x..., whichever member it uses; for the super user"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),

@@ -1,7 +1,8 @@
 //! The writes of a plan, in an order in which a server takes them.
 //!
-//! No multi can hold a setACL. So ACLs of living znodes go first, and an old value never lies under a newer, wider
-//! ACL. Then come creations and values, and deletions last: an undo that stops halfway has lost the least.
+//! No multi can hold a setACL, and the history shows every state between two writes. So an ACL is narrowed first and
+//! widened last: neither value, nor either list of children, ever lies under the other's ACL. Between them come
+//! creations and values, and then deletions: an undo that stops halfway has lost the least.
 //!
 //! An old ACL may forbid the undo itself, as `world:anyone:r` on a parent does. Then the user is lent the missing
 //! permissions, and a last setACL takes them back.
@@ -83,13 +84,32 @@ pub struct Rights<'a> {
 impl Rights<'_> {
     /// `list`, widened so that the user has `needed` and can narrow it again. `None` if there is no need.
     fn loan(&self, list: &[Acl], needed: i32) -> Option<Vec<Acl>> {
-        let each = [Perms::CREATE, Perms::WRITE, Perms::DELETE];
+        let each = [Perms::CREATE, Perms::WRITE, Perms::DELETE, Perms::READ, Perms::ADMIN];
         each.into_iter().find(|it| needed & it != 0 && !(self.may)(list, *it))?;
         let has_login = self.ids.iter().any(|it| it.scheme != "ip");
         let id = if has_login { Id::new("auth", "") } else { self.ids.first()?.clone() };
         // With READ the user can plan again after a failure.
         Some([list, &[Acl { perms: needed | Perms::READ | Perms::ADMIN, id }]].concat())
     }
+}
+
+/// What `list` is sure to grant `id`.
+fn granted(list: &[Acl], id: &Id) -> i32 {
+    list.iter().filter(|it| it.id == *id || it.id.scheme == "world").fold(0, |all, it| all | it.perms)
+}
+
+/// Whether `list` may let somebody read whom `other` does not.
+fn has_other_readers(list: &[Acl], other: &[Acl]) -> bool {
+    list.iter().any(|it| it.perms & !granted(other, &it.id) & Perms::READ != 0)
+}
+
+/// A list that grants only what both do.
+fn common(one: &[Acl], other: &[Acl]) -> Vec<Acl> {
+    let ids = BTreeSet::from_iter(one.iter().chain(other).map(|it| &it.id));
+    let entries = ids.into_iter().map(|id| Acl { perms: granted(one, id) & granted(other, id), id: id.clone() });
+    let list = Vec::from_iter(entries.filter(|it| it.perms != 0));
+    // No server takes an empty list.
+    if list.is_empty() { vec![Acl { perms: 0, id: Id::new("world", "anyone") }] } else { list }
 }
 
 impl Plan {
@@ -123,7 +143,17 @@ impl Plan {
                     writes.push(Step::Create { path: path(), value, acl, kind: kind(then) });
                 }
                 Difference::Change { now, then, sets_value, sets_acl } => {
-                    if *sets_acl {
+                    let opens = *sets_acl && has_other_readers(&acl_of(then), &acl_of(now));
+                    if let Some(needed) = needs.get(difference.path()).filter(|_| opens) {
+                        let narrow = common(&acl_of(then), &acl_of(now));
+                        let loan = rights.loan(&narrow, needed | Perms::READ | Perms::ADMIN);
+                        let (ends_loan, acl, mut version) = (loan.is_some(), loan.unwrap_or(narrow), now.stat.aversion);
+                        if acl != now.acl {
+                            first.push(Step::SetAcl { path: path(), acl, version, ends_loan: false });
+                            version = version.wrapping_add(1);
+                        }
+                        last.push(Step::SetAcl { path: path(), acl: acl_of(then), version, ends_loan });
+                    } else if *sets_acl {
                         let acl = for_now(acl_of(then), now.stat.aversion.wrapping_add(1));
                         first.push(Step::SetAcl { path: path(), acl, version: now.stat.aversion, ends_loan: false });
                     }
@@ -170,6 +200,7 @@ pub fn progress(steps: &[Step], done: usize, unsure: usize) -> String {
     if let [first, others @ ..] = &open[..] {
         let more = if others.is_empty() { String::new() } else { format!(" and of {} more", others.len()) };
         text += &format!("; the ACL of {}{more} still has an extra entry for you", first.path());
+        text += " (above the path of the undo, remove it with `ringkeeper shell acl`)";
     }
     text + "; the same undo again shows and does the rest"
 }

@@ -36,7 +36,7 @@ fn as_a_stranger(plan: &Plan) -> Vec<Step> {
 }
 
 #[test]
-fn acls_go_first_and_deletions_last() {
+fn a_narrower_acl_goes_first_and_deletions_last() {
     let then = [guarded("/a", "ip", "::1", Perms::ALL), znode("/a/x", "1"), znode("/a/y", ""), znode("/a/y/z", "")];
     let now = [znode("/a", ""), znode("/a/b", ""), znode("/a/b/c", ""), znode("/a/x", "2")];
     let plan = plan(&then[..], &now[..]);
@@ -49,6 +49,34 @@ fn acls_go_first_and_deletions_last() {
     let lengths =
         |steps_max, bytes_max| requests(&steps, steps_max, bytes_max).iter().map(|it| it.len()).collect::<Vec<_>>();
     assert_eq!((lengths(9, 9999), lengths(3, 9999), lengths(9, 1)), (vec![1, 5], vec![1, 3, 2], vec![1; 6]));
+}
+
+#[test]
+fn no_reader_ever_sees_the_value_or_the_children_of_the_other_side() {
+    let entry = |id: &str, perms| Acl { perms, id: Id::new(if id == "anyone" { "world" } else { "ip" }, id) };
+    let (me, readers) = (entry("10.0.0.1", Perms::ALL), ["anyone", "10.0.0.2", "10.0.0.3"]);
+    let mut lists = vec![OPEN_ACL.to_vec(), vec![me.clone()]];
+    lists.extend(readers.map(|id| vec![me.clone(), entry(id, Perms::READ)]));
+    let reads =
+        |list: &[Acl], id| list.iter().any(|it| it.perms & Perms::READ != 0 && ["anyone", id].contains(&&*it.id.id));
+    let tree = |acl: &Vec<Acl>, value, child| {
+        let znodes = [Znode { acl: acl.clone(), ..znode("/a", value) }, znode(child, "")];
+        Model::from(znodes.map(|it| (it.path.clone(), it)))
+    };
+    let content = |tree: &Model| (tree["/a"].value.clone(), Vec::from_iter(tree.keys().cloned()));
+    for (old, new) in lists.iter().flat_map(|old| lists.iter().map(move |new| (old, new))) {
+        for before in [tree(new, "new", "/a/old"), tree(new, "old", "/a/new")] {
+            let (then, mut now) = (tree(old, "old", "/a/old"), before.clone());
+            for step in as_a_stranger(&plan_between(&then, &now, &Default::default())) {
+                apply(&mut now, &step);
+                for id in readers.into_iter().filter(|id| reads(&now["/a"].acl, *id)) {
+                    assert!(reads(new, id) || content(&now) == content(&then), "{id} after {step:?}");
+                    assert!(reads(old, id) || content(&now) == content(&before), "{id} after {step:?}");
+                }
+            }
+            assert_eq!(plan_between(&then, &now, &Default::default()).differences, []);
+        }
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::{Effects, Replica};
 /// What has become of the operator's wish.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// The end is proposed, or the leader is asked for it. See [`Replica::session_gone_by`].
+    /// The end is proposed, or the leader is asked for it. See [`Replica::has_session_ended`].
     Begun { ephemerals: usize },
     /// It was a local session of this member, and has ended.
     Local,
@@ -42,10 +42,18 @@ impl Replica {
         }
     }
 
-    /// A zxid by which the session has ended; `None` while it lives. The end is certain once that is committed.
+    /// Whether the ensemble has this session, with all proposals. `None`: this server has no leader.
     #[doc(hidden)]
-    pub fn session_gone_by(&self, session: SessionId) -> Option<Zxid> {
-        (self.is_serving() && !self.core.sessions.contains(session)).then_some(self.core.last_proposed)
+    pub fn has_session(&self, session: SessionId) -> Option<bool> {
+        self.is_serving().then(|| self.core.sessions.contains(session))
+    }
+
+    /// Whether the session's end is committed. The caller keeps `gone_by` from one call to the next: the first zxid at
+    /// which the session was seen to be gone. A new leader may bring it back.
+    #[doc(hidden)]
+    pub fn has_session_ended(&self, session: SessionId, gone_by: &mut Option<Zxid>) -> bool {
+        *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.last_proposed));
+        gone_by.is_some_and(|zxid| zxid <= self.core.last_committed)
     }
 }
 

@@ -8,7 +8,7 @@ use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
 use ringkeeper_history::moment::Moment;
-use ringkeeper_wire::base::WallMs;
+use ringkeeper_wire::base::{WallMs, Zxid};
 
 use super::contents::Contents;
 use super::log::{Flaw, Frame, LogReader, Start, entries};
@@ -173,7 +173,7 @@ impl Start {
 /// The state at `moment`, or the newest. Errors: the backup does not have it for sure.
 pub fn state_at(directory: &Path, moment: Option<Moment>) -> Result<Contents, String> {
     let parts = parts(directory)?;
-    let Some(moment) = moment else { return newest(parts[parts.len() - 1]) };
+    let Some(moment) = moment else { return newest(&parts) };
     let found = search(&parts, moment);
     if matches!(moment, Moment::Time(_)) || !found.as_ref().is_err_and(|why| why.ends_with("[RK7018]")) {
         return found;
@@ -212,7 +212,8 @@ fn search(parts: &[Part<'_>], moment: Moment) -> Result<Contents, String> {
     Err(format!("the backup begins only at {} [RK7018]", next.expect("there is a part")?.moment()))
 }
 
-fn newest(part: Part<'_>) -> Result<Contents, String> {
+fn newest(parts: &[Part<'_>]) -> Result<Contents, String> {
+    let part = parts[parts.len() - 1];
     let Replayed { contents, flaw, .. } = part.replay(None)?;
     match flaw {
         Some(Flaw::Damaged(why)) => {
@@ -222,6 +223,23 @@ fn newest(part: Part<'_>) -> Result<Contents, String> {
                 at(&part.log())(why)
             ))
         }
-        _ => Ok(contents),
+        _ => check_no_loss(parts, contents.zxid).map(|()| contents),
     }
+}
+
+/// After a loss of all data the newest state is the empty tree, and hardly the one that is wanted. A restore since then
+/// has taken the zxids above those before the loss.
+fn check_no_loss(parts: &[Part<'_>], newest: Zxid) -> Result<(), String> {
+    let starts = parts[1..].iter().filter_map(|part| part.start().ok());
+    let Some(loss) = starts.filter(|it| it.zxid < it.previous).max_by_key(|it| it.previous) else { return Ok(()) };
+    let (before, what) = (loss.previous, format!("the servers have lost data before {}", utc(loss.time)));
+    if newest < before {
+        return Err(format!(
+            "{what}: give --at {before} for the state before that, or --at {newest} for the newest [RK7018]"
+        ));
+    }
+    note(&format!(
+        "warning: {what}, and this state is a later one; `ringkeeper backup verify` shows the times for --at"
+    ));
+    Ok(())
 }

@@ -20,7 +20,7 @@ const RETRY: Duration = Duration::from_millis(100);
 pub struct MemberArgs {
     /// The admin port of a member, or several with commas between them [default: 8080 on the hosts of --server]
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
-    admin: Option<String>,
+    pub admin: Option<String>,
 
     /// How long a member may be silent while it saves or restores
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
@@ -149,7 +149,7 @@ impl Members {
         let options = args.connect.options()?;
         let usual = |server: &PeerAddress| PeerAddress { port: http::ADMIN_PORT, ..server.clone() }.to_string();
         let mut given: Vec<String> = match &args.admin {
-            Some(list) => list.split(',').map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+            Some(list) => crate::admin_list::ports(list).map(str::to_owned).collect(),
             None => options.servers.iter().map(usual).collect(),
         };
         given.dedup();

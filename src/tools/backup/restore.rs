@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ringkeeper_client::http::Transfer;
+use ringkeeper_client::{Client, ConnectArgs, Options};
 use ringkeeper_history::answers::Znode;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_state::tree::Tree;
@@ -17,6 +18,7 @@ use super::contents::Contents;
 use super::members::{Member, MemberArgs, Members, Product};
 use super::progress::Meter;
 use super::{at, directory, is_standard, note, say};
+use crate::admin_list;
 use crate::operate::records::utc;
 use crate::operate::with_progress;
 use crate::shell::text::plural;
@@ -60,6 +62,7 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
     }
     let contents = load(args).map_err(unchanged)?;
     let mut leader = leader(&mut members).map_err(unchanged)?;
+    check_server(&args.members, &members.options, &leader).map_err(unchanged)?;
     note(&effect(&contents, &leader));
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
@@ -77,6 +80,22 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// A restore needs no client port. But one that is named says which ensemble the user means.
+fn check_server(args: &MemberArgs, options: &Options, leader: &Member) -> Result<(), String> {
+    if args.admin.is_none() || args.connect.server == ConnectArgs::DEFAULT_SERVER {
+        return Ok(());
+    }
+    match Client::connect(&admin_list::probing(options)) {
+        Ok(client) => {
+            admin_list::check_same_ensemble(&client, &leader.address).map_err(|why| format!("{why} [RK7013]"))
+        }
+        Err(why) => {
+            note(&format!("warning: it is not known whether --server is of the ensemble of {leader}: {why}"));
+            Ok(())
+        }
+    }
+}
+
 fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Result<ExitCode, String> {
     let top = top.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(top);
     if !path::is_valid(top) {
@@ -87,10 +106,11 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Result<ExitCode,
     if contents.tree.get(&top).is_none() {
         return Err(unchanged(format!("the backup has no znode {top} at {}", contents.moment())));
     }
-    note(&format!("{top} as the backup has it at {}:", contents.moment()));
+    note(&format!("{top} on {}, as the backup has it at {}:", args.members.connect.server, contents.moment()));
     let znodes = with_ancestors(&contents.tree, &top);
     drop(contents);
-    Ok(crate::history::bring_back(&members.options, &top, &znodes, args.yes, args.dry_run))
+    let admin = args.members.admin.as_deref().map(|list| admin_list::choose(list, &members.options));
+    Ok(crate::history::bring_back(&members.options, admin, &top, &znodes, args.yes, args.dry_run))
 }
 
 /// The ancestors of `top`, itself, and all below it. Parents come before their children.

@@ -6,7 +6,7 @@ use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Change, User};
 use ringkeeper_history::json::parse_hex;
-use ringkeeper_wire::base::{SessionId, Zxid};
+use ringkeeper_wire::base::SessionId;
 
 use super::source::{Place, Source, moment, note_caveats};
 use crate::operate::records::utc;
@@ -61,12 +61,9 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
     let path = shell.options.server_path(&shell.path(args.path.as_deref().unwrap_or("/"))?);
     let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
     let (since, until, source) = (since?, until?, Source::open(shell, args.place.data_dir.as_deref())?);
-    let before = match until {
-        Some(until) => Some(Zxid(source.past(&path, Some(until), Some(0))?.zxid.0 + 1)),
-        None => None,
-    };
     let (subtree, wanted) = (args.subtree || args.path.is_none(), args.last as usize);
-    let mut filter = Query { path, is_subtree: subtree, session: args.session, since, before, limit: wanted.min(PAGE) };
+    let mut filter =
+        Query { path, is_subtree: subtree, session: args.session, since, until, before: None, limit: wanted.min(PAGE) };
     let mut all = source.changes(&filter)?;
     while all.changes.len() < wanted && all.has_more && all.next.is_some() && all.next != filter.before {
         filter.before = all.next;

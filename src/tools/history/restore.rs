@@ -9,6 +9,7 @@ use ringkeeper_history::undo::{Plan, Subtree, is_system, plan, upwards};
 use ringkeeper_wire::base::ErrorCode;
 
 use super::{apply, preview};
+use crate::admin_list::check_same_ensemble;
 use crate::shell::args::CommonFlags;
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Kind, Outcome};
@@ -19,9 +20,16 @@ use crate::shell::walk::{Visit, Walk, WalkOptions};
 
 /// Makes the subtree at `path` like `znodes`, and reports any failure. `znodes` should have the ancestors of `path`,
 /// too: those are used only if they are gone.
-pub(crate) fn bring_back(options: &Options, path: &str, znodes: &[Znode], yes: bool, dry_run: bool) -> ExitCode {
+pub(crate) fn bring_back(
+    options: &Options,
+    admin: Option<&str>,
+    path: &str,
+    znodes: &[Znode],
+    yes: bool,
+    dry_run: bool,
+) -> ExitCode {
     let shell = Shell::with(options.clone(), None, CommonFlags { output: None, yes, dry_run });
-    let outcome = check_path(path).and_then(|()| Target::connect(&shell, path)).and_then(|target| {
+    let outcome = check_path(path).and_then(|()| Target::connect(&shell, path, admin)).and_then(|target| {
         let now = target.read()?;
         let is_wanted = |it: &&Znode| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path);
         let then: Vec<Znode> = znodes.iter().filter(is_wanted).cloned().collect();
@@ -61,12 +69,13 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub fn connect(shell: &'a Shell, path: &'a str) -> Outcome<Target<'a>> {
-        Ok(Target {
-            shell,
-            client: Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?,
-            path,
-        })
+    /// `admin`: a port that the user takes for one of the same ensemble.
+    pub fn connect(shell: &'a Shell, path: &'a str, admin: Option<&str>) -> Outcome<Target<'a>> {
+        let client = Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?;
+        if let Some(Err(why)) = admin.map(|admin| check_same_ensemble(&client, admin)) {
+            return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]")));
+        }
+        Ok(Target { shell, client, path })
     }
 
     pub fn read(&self) -> Outcome<Living> {
@@ -105,7 +114,7 @@ impl<'a> Target<'a> {
             let effect = format!("To do: {}, in {}.", shown.summary(), plural(apply::count(&steps), "transaction"));
             if self.shell.flags.dry_run {
                 note(&effect);
-                return Ok(());
+                return check_whole(&shown);
             }
             self.shell.confirm(|| effect)?;
             // Versions alone would miss a new child, a new ACL, and a znode that was deleted and created again.

@@ -47,14 +47,14 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
     let mut then = source.past(&path, Some(to), None)?;
     note(&format!("Back to {}:", point(&then)));
     note_caveats(&then.known);
-    if let Source::Directory(_) = source {
+    let Source::Server(_, admin) = &source else {
         let now = source.past(&path, None, None)?;
         check_known(&args.path, &then, (&now).into())?;
         preview::show(shell, &plan(&then, &now))?;
         note("Nothing was changed: an undo is made only on a running ensemble, without --data-dir.");
         return Ok(());
-    }
-    let target = Target::connect(shell, &path)?;
+    };
+    let target = Target::connect(shell, &path, Some(admin))?;
     let now = target.read()?;
     check_known(&args.path, &then, now.subtree())?;
     if let Some(older) = contradiction((&then).into(), then.zxid, now.subtree()) {

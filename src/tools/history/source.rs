@@ -19,7 +19,7 @@ use crate::shell::args::CommonFlags;
 use crate::shell::context::Shell;
 use crate::shell::failure::{Failure, Kind, Outcome};
 use crate::shell::output::{Format, note};
-use crate::with_code;
+use crate::{admin_list, with_code};
 
 /// A server gives up on a request before this.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,7 +75,10 @@ impl Source {
         if let Some(directory) = data_dir {
             return Ok(Source::Directory(directory.to_owned()));
         }
-        let admin = shell.admin.clone().map_or_else(|| usual_admin_port(&shell.options), Ok)?;
+        let admin = match &shell.admin {
+            Some(list) => admin_list::choose(list, &shell.options).to_owned(),
+            None => usual_admin_port(&shell.options)?,
+        };
         let connect_timeout = shell.options.connect_timeout.max(ANSWER_TIMEOUT);
         Ok(Source::Server(Box::new(Options { connect_timeout, ..shell.options.clone() }), admin))
     }
@@ -102,6 +105,7 @@ impl Source {
                     ("subtree", text(filter.is_subtree.then_some(true))),
                     ("session", text(filter.session)),
                     ("since", text(filter.since)),
+                    ("until", text(filter.until)),
                     ("before", text(filter.before)),
                     ("limit", text(Some(filter.limit))),
                 ];
@@ -132,8 +136,7 @@ fn unreadable(why: impl std::fmt::Display) -> Failure {
 /// The first host that answers at port 8080. A host may run several servers, and an undo must not take the past of
 /// another one. Nobody gets the password before that is settled.
 fn usual_admin_port(options: &Options) -> Outcome<String> {
-    let connect_timeout = options.connect_timeout.min(Duration::from_secs(3));
-    let (anonymous, mut reasons) = (Options { login: None, connect_timeout, ..options.clone() }, Vec::new());
+    let (anonymous, mut reasons) = (admin_list::probing(options), Vec::new());
     for server in &options.servers {
         let admin = PeerAddress { port: http::ADMIN_PORT, ..server.clone() }.to_string();
         match http::request(&anonymous, &admin, "GET", "/commands/conf") {
