@@ -14,7 +14,8 @@ fn no_seed_breaks_a_promise() {
     println!(
         "cluster simulation: {count} seeds, {} ops, {} transactions, {} epochs, {} reconfigurations, {} hand-overs, {} recoveries, \
          {} imports, {} restores, {} crashes, {} partitions, {} lost \
-         and {} damaged disks, {} lasting faults, {} connections kept through an election, {} moved sessions, {} expired, no violation; {} ms from healing to service on average",
+         and {} damaged disks, {} lasting faults, {} connections kept through an election, {} moved sessions, {} expired, \
+         {} ended by the operator, {} linearizable reads, {} reads of the past, {} undos, no violation; {} ms from healing to service on average",
         total.replies,
         total.transactions,
         total.epochs,
@@ -31,11 +32,16 @@ fn no_seed_breaks_a_promise() {
         total.kept_connections,
         total.moves,
         total.expired,
+        total.ended_sessions,
+        total.linearizable_reads,
+        total.past_reads,
+        total.undos,
         total.elections_ms / count
     );
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.transactions > count * 30 && total.epochs > count);
     assert!(count < 50 || (total.crashes > count && total.partitions > count / 2 && total.moves > count));
+    assert!(count < 50 || (total.undos > count && total.ended_sessions > count / 25));
     assert!(count < 50 || total.kept_connections > count / 25);
     assert!(count < 50 || (total.lasting_faults > count / 8 && total.restores > count / 50));
     assert!(

@@ -97,6 +97,8 @@ pub struct ClientChecker {
     pub answered: u64,
     pub replies: u64,
     pub events: u64,
+    /// Those since the caller has last taken the count.
+    pub linearizable_reads: u64,
 }
 
 /// Whether the answer may take several turns.
@@ -128,6 +130,7 @@ impl ClientChecker {
             answered: 0,
             replies: 0,
             events: 0,
+            linearizable_reads: 0,
         }
     }
 
@@ -357,6 +360,7 @@ impl ClientChecker {
                 if self.is_linearizable && zxid < asked.floor && *op != Op::WhoAmI {
                     return Err(format!("a linearizable read is older than {:#x} (invariant 58)", asked.floor));
                 }
+                self.linearizable_reads += u64::from(self.is_linearizable && *op != Op::WhoAmI);
                 let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
                 reads::check(&viewer, op, reply)?;
                 reads::arm(&mut self.watches, op, reply.error);

@@ -89,9 +89,9 @@ impl Commits {
     /// Checks the next transaction of the commit order, and applies it to the model. Returns the session that it
     /// expires, if any.
     pub fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, String> {
-        let (header, digest, txn) = (entry.header, entry.digest, entry.txn.into_owned());
+        let (header, digest, txn) = (entry.header, entry.digest, entry.txn.clone().into_owned());
         let mut expired = Vec::new();
-        let shown = format!("{header:?} {txn:?}");
+        let shown = std::fmt::from_fn(|f| write!(f, "{header:?} {:?}", entry.txn));
         self.check_txn(&header, &txn, &mut expired).map_err(|why| format!("{shown}: {why}"))?;
         let is_bare_error = matches!(txn, Txn::Error { .. });
         let weighed = self.capacity.map(|capacity| (capacity, txn.clone(), capacity.weight(&self.model)));

@@ -11,6 +11,7 @@ use ringkeeper_state::tree::{Tree, acl};
 use ringkeeper_wire::base::{Acl, Perms, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
 
+use crate::Summary;
 use crate::model::{CommittedTxn, Model, Node};
 use crate::rng::Rng;
 
@@ -70,7 +71,7 @@ fn znode(path: &str, node: &Node) -> Znode {
 }
 
 impl Examiner<'_> {
-    pub fn ask(&self, rng: &mut Rng) -> Result<(), String> {
+    pub fn ask(&self, rng: &mut Rng, summary: &mut Summary) -> Result<(), String> {
         let all = std::iter::successors(self.model.step_after(0), |step| self.model.step_after(step.header.zxid.0));
         let steps = Vec::from_iter(all.take_while(|step| step.header.zxid.0 <= self.through));
         let rows = Vec::from_iter(steps.iter().flat_map(|step| rows_of(step)));
@@ -102,7 +103,7 @@ impl Examiner<'_> {
             result.unwrap_or_else(|error| if (self.is_excused)(&error) { Ok(()) } else { Err(error.to_string()) })
         };
         excused(self.check_changes(&steps, &rows, query.clone())).map_err(|why| format!("{query:?}: {why}"))?;
-        excused(self.check_past(&steps, top, at, depth))
+        excused(self.check_past(&steps, top, at, depth, summary))
             .map_err(|why| format!("{top} at {at:?}, depth {depth:?}: {why}"))
     }
 
@@ -132,7 +133,8 @@ impl Examiner<'_> {
                 Some(next) if query.before.is_some_and(|before| next >= before) => {
                     return Ok(Err("pages repeat".into()));
                 }
-                Some(next) => query.before = Some(next),
+                // Each page reads the open segment anew, so they grow.
+                Some(next) => (query.before, query.limit) = (Some(next), query.limit.max(listed.len())),
                 None => break page.known.from.expect("an answer has its beginning"),
             }
         };
@@ -167,6 +169,7 @@ impl Examiner<'_> {
         top: &str,
         at: Moment,
         depth: Option<u32>,
+        summary: &mut Summary,
     ) -> Result<Result<(), String>, Error> {
         let mut past = match (self.source.past(top, at, depth, None), at) {
             (Err(Error::TooOld { from, .. }), Moment::Time(time)) if time < from.1 => return Ok(Ok(())),
@@ -191,9 +194,11 @@ impl Examiner<'_> {
         if let Some(znode) = shown.iter().find(is_closed) {
             return Ok(Err(format!("a stranger sees {znode:?}")));
         }
+        summary.past_reads += 1;
         let has_parent =
             ringkeeper_wire::base::path::parent(top).is_none_or(|parent| self.model.node(parent).is_some());
         Ok(if depth.is_none() && has_parent {
+            summary.undos += 1;
             check_undo(top, &past, &self.subtree(top, i64::MAX, None))
         } else {
             Ok(())

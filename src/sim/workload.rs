@@ -96,6 +96,11 @@ pub fn auth(rng: &mut Rng) -> Op {
     }
 }
 
+/// Whether a server closes the connection behind its answer.
+pub fn ends_connection(op: &Op) -> bool {
+    matches!(op, Op::Unknown { .. } | Op::Auth { scheme: "nonesuch", .. })
+}
+
 fn keepers(rng: &mut Rng, model: &Model) -> Op {
     let (code, op) = match rng.below(6) {
         0 => (501, Op::Check { path: target(rng, model), version: version(rng) }),

@@ -10,6 +10,10 @@ use ringkeeper::sim::{Sabotage, Summary, Violation};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
+/// The binary's. A run allocates many small blocks.
+#[global_allocator]
+static ALLOCATOR: ringkeeper_sys::recycler::Recycler = ringkeeper_sys::recycler::Recycler;
+
 /// [`ringkeeper::sim::run`] or [`ringkeeper::sim::run_alone`].
 type Simulate = fn(u64, Option<Sabotage>) -> Result<Summary, Box<Violation>>;
 

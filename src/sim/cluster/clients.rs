@@ -78,7 +78,9 @@ impl<M: Machine> Cluster<M> {
             }
             return Ok(timeout_us / 4);
         }
+        let is_steady = self.plan.is_steady(number);
         match client.rng.below(1000) {
+            0..30 if is_steady => {}
             0..15 => self.leave(number),
             15..20 => self.ask(number, vec![Op::CloseSession]),
             20..30 => {
@@ -92,7 +94,7 @@ impl<M: Machine> Cluster<M> {
             _ if severed && client.rng.chance(100) => self.leave(number),
             // There may be no leader for a long time.
             _ if client.asked.len() > 50 => {
-                if client.rng.chance(50) {
+                if client.rng.chance(50) && !is_steady {
                     self.leave(number);
                 }
             }
@@ -115,7 +117,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let member = *self.clients[number].rng.pick(&up);
-        let ticks = self.clients[number].rng.between(0, 25) as i32;
+        let ticks = if self.plan.is_steady(number) { 40 } else { self.clients[number].rng.between(0, 25) as i32 };
         let hello = self.clients[number].hello(ticks * self.plan.tick_ms / 2);
         let address = self.clients[number].address.clone();
         let link = self.open_connection(Some(number), &address, member, hello.clone())?;
@@ -184,7 +186,8 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn ask(&mut self, number: usize, ops: Vec<Op>) {
         let Some(id) = self.clients[number].link else { return };
         let mut bytes = Vec::new();
-        for op in ops {
+        let is_steady = self.plan.is_steady(number);
+        for op in ops.into_iter().filter(|op| !(is_steady && workload::ends_connection(op))) {
             let (xid, op) = self.clients[number].ask(op);
             self.note(|| format!("client {number} asks {xid}: {op:?}"));
             bytes.extend(op.frame(xid));

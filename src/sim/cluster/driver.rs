@@ -139,6 +139,7 @@ impl<M: Machine> Cluster<M> {
         self.notice_restore(member, &out)?;
         self.carry_out(member, out)?;
         self.check_restore_outcome(member)?;
+        self.check_session_end(member)?;
         self.check_state(member)
     }
 

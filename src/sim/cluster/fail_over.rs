@@ -1,5 +1,6 @@
-//! The leader is killed in the liveness phase. A new one must come soon (invariant 39), the other members' clients must
-//! not notice (57), and a connection that its client has left must not write any more (6).
+//! The leader is killed: once in the liveness phase, or again and again in a run of elections. A new one must come soon
+//! (invariant 39), the other members' clients must not notice (57), and a connection that its client has left must not
+//! write any more (6).
 
 use ringkeeper_wire::base::Epoch;
 
@@ -7,11 +8,17 @@ use super::machine::Machine;
 use super::member::Stop;
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
-use crate::client_checker::ConnPhase;
+use crate::client_checker::{Asked, ConnPhase};
 use crate::protocol::Op;
+use crate::workload;
 
 /// If the new epoch takes longer, leases and the hold itself may rightly end.
 const QUICK_US: u64 = 400_000;
+/// The same for steady clients, whose sessions are long.
+const STEADY_US: u64 = 1_500_000;
+
+/// The deaths in a run of elections. It goes on beyond the first number until a connection has survived one.
+const DEATHS: std::ops::Range<u32> = 2..20;
 
 fn write() -> Op {
     Op::SetData { path: "/".into(), data: None, version: -1 }
@@ -28,6 +35,49 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+        self.lose_leader(Stop::Kill)?;
+        self.must_serve()
+    }
+
+    /// A whole run of elections.
+    pub(super) fn must_survive_elections(&mut self) -> Result<(), String> {
+        for deaths in 1..=DEATHS.end {
+            self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+            self.await_service()?;
+            self.settle_steady_clients()?;
+            let stop = if self.rng.chance(250) { Stop::PowerCut } else { Stop::Kill };
+            self.lose_leader(stop)?;
+            if deaths >= DEATHS.start && self.summary.kept_connections > 0 {
+                self.liveness.began = Some(self.now);
+                return self.must_agree();
+            }
+        }
+        Err(format!("no connection has survived any of {} elections (invariant 57)", DEATHS.end))
+    }
+
+    /// Gives each a connection whose handshake overlaps with no other. Every second one reads linearizably.
+    fn settle_steady_clients(&mut self) -> Result<(), String> {
+        let steady = Vec::from_iter((0..self.clients.len()).filter(|number| self.plan.is_steady(*number)));
+        for _ in 0..2 {
+            for &number in &steady {
+                let client = &self.clients[number];
+                let is_cut = client.link.and_then(|id| self.connections.get(&id)).is_none_or(|it| it.link.severed);
+                if is_cut || client.state == ClientState::Up && client.handshakes_overlap {
+                    self.leave(number);
+                    self.connect(number)?;
+                }
+            }
+            self.run_until(self.now + 30_000)?;
+        }
+        for number in steady.into_iter().step_by(2) {
+            if self.clients[number].state == ClientState::Up && self.clients[number].asked.is_empty() {
+                self.ask(number, vec![Op::Auth { scheme: "linearizable", credential: b"" }]);
+            }
+        }
+        Ok(())
+    }
+
+    fn lose_leader(&mut self, stop: Stop) -> Result<(), String> {
         // Members hold their clients once the leader has given them a lease.
         self.run_until(self.now + 200_000)?;
         let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
@@ -36,26 +86,39 @@ impl<M: Machine> Cluster<M> {
         let cut = if self.rng.chance(250) { self.leave_a_write_behind(reign.member)? } else { Vec::new() };
         let links = self.put_requests_in_flight(reign.member)?;
         let (killed_at, resets) = (self.now, self.reset_counts());
-        self.stop_member(reign.member, Stop::Kill);
+        self.stop_member(reign.member, stop);
         self.unblock(&cut);
         let down = self.rng.between(1_000, 250_000);
         self.schedule_in(down, WorldEvent::Boot { member: reign.member });
         self.must_follow(epoch, self.plan.fail_over_us())
             .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
-        let is_quick = self.now < killed_at + QUICK_US;
+        let is_quick = self.now < killed_at + if self.plan.only_elections { STEADY_US } else { QUICK_US };
         self.run_until(self.now + 100_000)?;
+        // An observer may come later than the voters, and a long pipeline takes several commits.
+        while self.plan.only_elections
+            && self.now < killed_at + 2 * STEADY_US
+            && links.iter().any(|(id, _)| self.unanswered(*id, killed_at).is_some())
+        {
+            self.run_until(self.now + 20_000)?;
+        }
         let is_next = self.history.reigns.keys().next_back() == Some(&epoch.next());
         let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
         let is_plain = sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX;
         if is_quick && is_next && is_plain && cut.is_empty() {
             self.must_have_kept(&links, &resets, killed_at)?;
         }
-        self.must_serve()
+        Ok(())
     }
 
-    /// Each client of a voter that follows sends writes, syncs and reads, and the leader gets as far as it does. Returns
-    /// those connections, if their sessions are long enough to wait for an election.
-    fn put_requests_in_flight(&mut self, leader: usize) -> Result<Vec<u64>, String> {
+    /// The oldest request of an open connection, if it was sent by then.
+    fn unanswered(&self, id: u64, sent_by: u64) -> Option<&Asked> {
+        let link = self.connections.get(&id).map(|it| &it.link).filter(|link| link.at_server)?;
+        link.checker.asked.front().filter(|asked| asked.at <= sent_by)
+    }
+
+    /// Each client of another member sends writes, syncs and reads, and the leader gets as far as it does. Returns
+    /// those connections with their members, if their sessions are long enough to wait for an election.
+    fn put_requests_in_flight(&mut self, leader: usize) -> Result<Vec<(u64, usize)>, String> {
         let mut links = Vec::new();
         for number in 0..self.clients.len() {
             let client = &self.clients[number];
@@ -68,16 +131,25 @@ impl<M: Machine> Cluster<M> {
             }
             let opened_ms = self.history.commits.model.session(client.session).unwrap_or(i32::MAX);
             let is_open = link.at_server && !link.severed && !link.closing && link.checker.phase == ConnPhase::Live;
+            let is_checked = match self.plan.only_elections {
+                true => self.plan.is_steady(number) && (self.members[member].votes || !self.plan.observer_masters),
+                false => client.asked.is_empty() && self.members[member].votes,
+            };
             // Overlapping handshakes leave the session's last move in doubt.
-            let has_settled = client.asked.is_empty() && !client.handshakes_overlap && self.members[member].votes;
-            links.extend((is_open && has_settled && client.timeout_ms.min(opened_ms) >= 800).then_some(id));
+            let has_settled = is_checked && !client.handshakes_overlap;
+            links.extend((is_open && has_settled && client.timeout_ms.min(opened_ms) >= 800).then_some((id, member)));
             let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
-            self.ask(number, vec![write(), sync, write(), read, write()]);
+            let mut ops = vec![write(), sync, write(), read, write()];
+            for _ in 0..if self.plan.only_elections { self.rng.below(12) } else { 0 } {
+                let op = workload::next(&mut self.rng, &self.history.commits.model);
+                ops.insert(self.rng.index(ops.len()), op);
+            }
+            self.ask(number, ops);
         }
         let flight_us = self.plan.net_delay_us + 2 * (self.plan.peer_delay_us + self.plan.disk_delay_us);
         let flight_us = self.rng.below(2 * flight_us + 1);
         self.run_until(self.now + flight_us)?;
-        links.retain(|id| self.connections.get(id).is_some_and(|it| it.link.at_server && !it.link.closing));
+        links.retain(|(id, _)| self.connections.get(id).is_some_and(|it| it.link.at_server && !it.link.closing));
         Ok(links)
     }
 
@@ -85,18 +157,16 @@ impl<M: Machine> Cluster<M> {
         self.members.iter().map(|member| Some(member.server.as_ref()?.serving.reset_count)).collect()
     }
 
-    fn must_have_kept(&mut self, links: &[u64], resets: &[Option<u64>], killed_at: u64) -> Result<(), String> {
+    fn must_have_kept(&mut self, links: &[(u64, usize)], resets: &[Option<u64>], killed_at: u64) -> Result<(), String> {
         let now = self.reset_counts();
-        for id in links {
-            let Some(connection) = self.connections.get(id) else { continue };
-            let (link, member) = (&connection.link, connection.member);
+        for &(id, member) in links {
             if now[member] != resets[member] {
                 continue; // Its history was cut, or replaced.
             }
-            if !link.at_server || link.closing {
+            if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing) {
                 return Err(format!("member {member} has not kept link {id} through the election (invariant 57)"));
             }
-            if let Some(asked) = link.checker.asked.front().filter(|asked| asked.at <= killed_at) {
+            if let Some(asked) = self.unanswered(id, killed_at) {
                 return Err(format!("link {id} at member {member} still waits for {asked:?} (invariant 57)"));
             }
             self.summary.kept_connections += 1;

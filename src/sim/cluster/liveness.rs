@@ -115,7 +115,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The last writes may have been those of an epoch that the faults had ended already.
-    fn await_service(&mut self) -> Result<(), String> {
+    pub(super) fn await_service(&mut self) -> Result<(), String> {
         let end = self.now + self.plan.election_us();
         while self.history.has_leaders
             && self.now < end
@@ -397,7 +397,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All running members must have the same state.
-    fn must_agree(&mut self) -> Result<(), String> {
+    pub(super) fn must_agree(&mut self) -> Result<(), String> {
         self.liveness.stopped = true;
         let end = self.now + self.plan.election_us();
         loop {

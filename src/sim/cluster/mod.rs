@@ -27,6 +27,7 @@ mod checks;
 mod clients;
 mod corruption;
 mod driver;
+mod ended_sessions;
 mod epochs;
 mod expiry;
 mod fail_over;
@@ -126,6 +127,8 @@ pub enum Sabotage {
     IgnoresMoves,
     /// A member answers read barriers without asking its leader or a quorum.
     ReadsWithoutQuorum,
+    /// The operator is told that a session has ended when that is only proposed.
+    EndsBeforeCommit,
 }
 
 /// The counters of a run.
@@ -165,6 +168,13 @@ pub struct Summary {
     pub lasting_faults: u64,
     /// Connections that had requests in flight when their leader was killed, and got all answers.
     pub kept_connections: u64,
+    /// Reads that were judged as linearizable.
+    pub linearizable_reads: u64,
+    /// States of the past, and undos to them, that were compared with the model.
+    pub past_reads: u64,
+    pub undos: u64,
+    /// Sessions whose end was confirmed to the operator.
+    pub ended_sessions: u64,
 }
 
 impl std::ops::AddAssign for Summary {
@@ -191,6 +201,10 @@ impl std::ops::AddAssign for Summary {
         self.elections_ms += other.elections_ms;
         self.lasting_faults += other.lasting_faults;
         self.kept_connections += other.kept_connections;
+        self.linearizable_reads += other.linearizable_reads;
+        self.past_reads += other.past_reads;
+        self.undos += other.undos;
+        self.ended_sessions += other.ended_sessions;
     }
 }
 
@@ -204,6 +218,14 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violati
     };
     run_traced(Options { seed, sabotage, trace: false }, |options| {
         Cluster::<Replica>::new(options, draw).run("cluster_simulation")
+    })
+}
+
+/// As [`run`], but the only fault is that one leader after the other dies. In each run connections must survive that.
+#[doc(hidden)]
+pub fn run_elections(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
+    run_traced(Options { seed, sabotage, trace: false }, |options| {
+        Cluster::<Replica>::new(options, Plan::draw_elections).run("election_simulation")
     })
 }
 

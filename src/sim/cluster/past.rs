@@ -149,7 +149,7 @@ impl<M: Machine> Cluster<M> {
         let examiner =
             Examiner { source, through: reach.through.0, model, tree, may_be_damaged, is_excused: &is_excused };
         examiner
-            .ask(&mut rng)
+            .ask(&mut rng, &mut self.summary)
             .map_err(|why| format!("member {member}, {bounds:?} at {now:?}, {reach:?}: {why} (invariant 55)"))
     }
 }

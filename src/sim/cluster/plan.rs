@@ -134,6 +134,8 @@ pub struct Plan {
     pub vote_again_ms: u64,
     /// The session ids of all members have the same top byte, as with the server ids 1, 257 and 513.
     pub shares_byte: bool,
+    /// The only fault is the death of leaders.
+    pub(crate) only_elections: bool,
 }
 
 /// The sizes of journal segments, one of which a run selects.
@@ -184,6 +186,33 @@ impl Plan {
     /// A run whose disks run out of files before they run out of bytes.
     pub(super) fn draw_few_files(rng: &mut Rng) -> Plan {
         Plan { disk_bytes: Some(100 * DISK_BYTES_MIN), disk_files: Some(DISK_FILES_MIN), ..Plan::draw(rng) }
+    }
+
+    /// A short run with settings under which members keep their clients through an election.
+    pub(super) fn draw_elections(rng: &mut Rng) -> Plan {
+        Plan {
+            only_elections: true,
+            client_count: rng.between(3, 6) as usize,
+            tick_ms: *rng.pick(&[400, 2_000]),
+            sync_limit: 5,
+            think_us: *rng.pick(&[60_000, 150_000]),
+            segment_bytes: *rng.pick(&SEGMENT_BYTES[..2]),
+            commit_log_count: *rng.pick(&[50, 500]),
+            epoch_txns_max: u32::MAX,
+            leader_serves: true,
+            snapshots_only: false,
+            hostile_peers: false,
+            targeted_faults: false,
+            failing_writes: false,
+            failing_snapshots: false,
+            full_disk: false,
+            ..Plan::draw_short_ticks(rng)
+        }
+    }
+
+    /// Whether this client gives its member no reason to end its connection.
+    pub(super) fn is_steady(&self, client: usize) -> bool {
+        self.only_elections && !client.is_multiple_of(3)
     }
 
     /// A run with short ticks and large disks.
@@ -262,6 +291,7 @@ impl Plan {
             backs_off: rng.chance(500),
             vote_again_ms: *rng.pick(&[2_000, 60_000]),
             shares_byte: rng.chance(200),
+            only_elections: false,
         }
     }
 

@@ -222,6 +222,7 @@ impl<M: Machine> Cluster<M> {
                 let verdict = link.checker.on_output(&fresh, &mut context);
                 summary.replies += link.checker.replies - replies;
                 summary.events += link.checker.events - events;
+                summary.linearizable_reads += std::mem::take(&mut link.checker.linearizable_reads);
                 belief.on_answer(link.checker.answered);
                 verdict
                     .and_then(|()| expiries.check_answer(&link.checker, belief))

@@ -9,6 +9,7 @@ use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
 use super::Summary;
+use super::ended_sessions::EndedSessions;
 use super::expiry::ExpiryChecker;
 use super::history::History;
 use super::hostile_peer::HostilePeer;
@@ -101,6 +102,8 @@ pub enum WorldEvent {
     },
     Chaos,
     Operator,
+    /// The operator ends a session.
+    EndSession,
     /// A hostile peer acts.
     HostilePeer,
     HostileSends {
@@ -186,6 +189,7 @@ pub struct Cluster<M: Machine> {
     /// The newest zxid shown to anybody.
     pub(super) shown: i64,
     pub(super) expiries: Expiries,
+    pub(super) ended_sessions: EndedSessions,
     pub(super) liveness: Liveness,
     pub(super) past: PastChecker,
     pub(super) summary: Summary,
@@ -248,6 +252,7 @@ impl<M: Machine> Cluster<M> {
             standalone_expiry: StandaloneExpiryChecker::default(),
             shown: 0,
             expiries: Expiries::default(),
+            ended_sessions: EndedSessions::default(),
             liveness: Liveness::default(),
             past: PastChecker::new(options.seed),
             summary: Summary::default(),
@@ -282,12 +287,23 @@ impl<M: Machine> Cluster<M> {
     fn simulate(&mut self) -> Result<(), String> {
         for member in 0..self.members.len() {
             // Sometimes members start late, as if an operator started them one after the other.
-            let late = if self.rng.chance(300) { self.rng.below(2_000_000) } else { self.rng.below(20_000) };
+            let late = if self.rng.chance(300) && !self.plan.only_elections {
+                self.rng.below(2_000_000)
+            } else {
+                self.rng.below(20_000)
+            };
             self.schedule_in(late, WorldEvent::Boot { member });
         }
         for client in 0..self.clients.len() {
             let at = self.rng.below(500_000);
             self.schedule_in(at, WorldEvent::Act { client });
+        }
+        if self.ends_sessions() {
+            self.schedule_in(300_000, WorldEvent::EndSession);
+        }
+        if self.plan.only_elections {
+            self.must_survive_elections()?;
+            return self.check_writer_notes();
         }
         self.schedule_in(200_000, WorldEvent::Chaos);
         if self.plan.hostile_peers && M::SPEAKS_ZAB && self.history.has_leaders {
@@ -379,6 +395,7 @@ impl<M: Machine> Cluster<M> {
             WorldEvent::Writable { link } => self.flush(link),
             WorldEvent::Act { client } => self.act(client),
             WorldEvent::Operator => self.operate(),
+            WorldEvent::EndSession => self.end_a_session(),
             WorldEvent::Chaos => self.chaos(),
             WorldEvent::HostilePeer => self.hostile_acts(),
             WorldEvent::HostileSends { member, link, bytes } => self.hostile_sends(member, link, &bytes),

@@ -1,0 +1,80 @@
+//! The operator ends sessions at any member, during the faults (invariant 59).
+
+use std::collections::BTreeSet;
+
+use ringkeeper_machines::replica::Ending;
+use ringkeeper_wire::base::{AuthIds, Id, SessionId, Zxid};
+
+use super::Sabotage;
+use super::machine::Machine;
+use super::world::{Cluster, WorldEvent};
+
+#[derive(Default)]
+pub struct EndedSessions {
+    /// All that the operator has tried to end. They need not have been silent.
+    pub asked: BTreeSet<i64>,
+    awaited: Option<Awaited>,
+}
+
+struct Awaited {
+    /// The member that was asked, and its life.
+    at: (usize, u32),
+    session: SessionId,
+    gone_by: Option<Zxid>,
+}
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn ends_sessions(&self) -> bool {
+        let is_drawn = matches!(self.options.seed % 16, 2 | 5);
+        self.options.sabotage.map_or(is_drawn, |it| it == Sabotage::EndsBeforeCommit) && self.history.has_leaders
+    }
+
+    pub(super) fn end_a_session(&mut self) -> Result<(), String> {
+        if self.liveness.is_on() {
+            return Ok(());
+        }
+        let next = self.rng.below(self.plan.fault_interval_us);
+        self.schedule_in(next, WorldEvent::EndSession);
+        let (member, client) = (self.rng.index(self.members.len()), self.rng.index(self.clients.len()));
+        let runs = self.members[member].server.as_ref().is_some_and(|it| it.replica_stopped_until() <= self.now);
+        if !runs || self.plan.is_steady(client) {
+            return Ok(());
+        }
+        let (session, mut ending) = (SessionId(self.clients[client].session), None);
+        self.ended_sessions.asked.insert(session.0);
+        self.replica_turn(member, |machine, now, out| {
+            let by = AuthIds::from(vec![Id::new("super", "")]);
+            ending = machine.replica().map(|replica| replica.end_session(session, &by, now, out));
+            machine.on_turn_end(now, out);
+        })?;
+        self.note(|| format!("member {member} is to end session {session}: {ending:?}"));
+        if let Some(Ending::Begun { .. }) = ending {
+            let at = (member, self.members[member].life);
+            self.ended_sessions.awaited = Some(Awaited { at, session, gone_by: None });
+        }
+        Ok(())
+    }
+
+    /// What the operator is told is true.
+    pub(super) fn check_session_end(&mut self, member: usize) -> Result<(), String> {
+        let is_hasty = self.is_sabotaged(Sabotage::EndsBeforeCommit);
+        let this = &mut self.members[member];
+        let awaited = self.ended_sessions.awaited.as_mut().filter(|it| it.at == (member, this.life) && !this.is_cut());
+        let Some(Awaited { session, gone_by, .. }) = awaited else { return Ok(()) };
+        let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
+        if !(replica.has_session_ended(*session, gone_by) || is_hasty && gone_by.is_some()) {
+            return Ok(());
+        }
+        let (session, committed) = (*session, replica.last_committed());
+        self.ended_sessions.awaited = None;
+        self.summary.ended_sessions += 1;
+        let expired = self.history.on_claim(&format!("member {member}, to the operator,"), committed.0)?;
+        self.ended(expired)?;
+        match self.history.commits.model.session(session.0) {
+            Some(_) => {
+                Err(format!("member {member} says that session {session} has ended, but it lives (invariant 59)"))
+            }
+            None => Ok(()),
+        }
+    }
+}
