@@ -19,6 +19,12 @@ pub struct RemovalRoom {
     pub visits: Cell<usize>,
 }
 
+impl RemovalRoom {
+    fn take(&self, visits: usize) -> Result<(), ErrorCode> {
+        self.visits.get().checked_sub(visits).map(|left| self.visits.set(left)).ok_or(ErrorCode::ThrottledOp)
+    }
+}
+
 impl Prep<'_> {
     /// The transaction that takes the place of an operation that changes nothing.
     const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
@@ -75,10 +81,11 @@ impl Prep<'_> {
         if count > limit as usize {
             return Err(ErrorCode::NotEmpty);
         }
+        self.require(&doomed[0], Perms::DELETE)?;
         if count > room.count_max.saturating_sub(txns.len()) {
-            return self.require(&doomed[0], Perms::DELETE).and(Err(ErrorCode::MarshallingError));
+            return Err(ErrorCode::MarshallingError);
         }
-        room.visits.set(room.visits.get().checked_sub(count).ok_or(ErrorCode::ThrottledOp)?);
+        room.take(count)?;
         let mut bytes = 0;
         for at in 0..count {
             let node = doomed[at];
@@ -89,6 +96,8 @@ impl Prep<'_> {
             }
             doomed.extend(self.tree.child_nodes(&node));
         }
+        // Paths that fill a record cost as much as the most znodes.
+        room.take((bytes.saturating_mul(room.count_max) / room.bytes_max).saturating_sub(count))?;
         txns.extend(
             doomed.iter().rev().map(|node| Txn::Delete { path: node.path().to_owned().into(), container: false }),
         );

@@ -36,7 +36,7 @@ impl Core {
         let mut txns = Vec::with_capacity(ops.len());
         // The size is checked after each operation: its transaction may be many times longer than its request.
         let (mut bytes, bytes_max) = (0, self.settings.record_bytes_max);
-        let mut failed = None;
+        let (mut failed, mut has_removal) = (None, false);
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
         let (weight_max, mut outgrown) = (self.weight_max(), None);
         'ops: for (at, op) in ops.iter().enumerate() {
@@ -46,6 +46,7 @@ impl Core {
                 failed = Some((at, code));
                 break;
             }
+            has_removal |= txns.len() > before + 1;
             for txn in &txns[before..] {
                 bytes += txn.slot_bytes();
                 if bytes > bytes_max {
@@ -72,6 +73,10 @@ impl Core {
             // The slots before the one that failed keep their operation in the log, as Apache has it. A learner tells
             // by their number which one has failed.
             txns.truncate(at);
+            if has_removal {
+                // Its paths may be far longer than the request.
+                txns.fill(Txn::Check { path: "/".into(), version: 0 });
+            }
             txns.push(Txn::Error { code: code.code() });
             txns.resize_with(ops.len(), || Txn::Error { code: ErrorCode::RuntimeInconsistency.code() });
         }

@@ -1,10 +1,9 @@
 //! Bounds the work of recursive removals. Every other write costs in proportion to its length. But 60 bytes can ask for
 //! a large subtree again and again, if the removal fails in the end, and a leader that is busy with that falls silent.
 //!
-//! A *round* lasts from a removal until its commit, so a quorum has answered between two rounds. A client that waits for
-//! each answer begins a new one each time.
+//! A *round* lasts from a removal until its commit, so a quorum has answered between two rounds.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use ringkeeper_state::mail::Submit;
 use ringkeeper_wire::base::{SessionId, Zxid};
@@ -17,18 +16,20 @@ pub struct Removals {
     /// The first removal of this round.
     first: Zxid,
     visited: usize,
-    sessions: BTreeSet<SessionId>,
+    by_session: BTreeMap<SessionId, usize>,
 }
 
 impl Removals {
     /// How many znodes the removals of this request may visit. `largest`: those of the largest removal. A round has
-    /// three times as many, and two thirds are only for each session's first request.
+    /// three times as many, and the last third is only for each session's first request.
     pub fn allowance(&mut self, submit: &Submit, largest: usize, committed: Zxid) -> usize {
         if self.first <= committed {
             *self = Removals::default();
         }
-        let most = if self.sessions.contains(&submit.session) { largest } else { largest.saturating_mul(3) };
-        most.saturating_sub(self.visited).max(submit.body.len() / BYTES_PER_ZNODE)
+        let left_of = |times: usize| largest.saturating_mul(times).saturating_sub(self.visited);
+        let own = self.by_session.get(&submit.session);
+        own.map_or(left_of(3), |own| largest.saturating_sub(*own).min(left_of(2)))
+            .max(submit.body.len() / BYTES_PER_ZNODE)
     }
 
     /// The request has got `zxid`, whether it has failed or not.
@@ -38,7 +39,7 @@ impl Removals {
                 self.first = zxid;
             }
             self.visited += visited;
-            self.sessions.insert(submit.session);
+            *self.by_session.entry(submit.session).or_default() += visited;
         }
     }
 }

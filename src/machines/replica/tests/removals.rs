@@ -54,3 +54,16 @@ fn the_work_between_two_commits_is_bounded_and_one_session_cannot_take_it_all() 
         assert_eq!(told, [vec![NoNode, ThrottledOp, NoNode], vec![NoNode], vec![NoNode], vec![ThrottledOp]]);
     }
 }
+
+#[test]
+fn a_long_name_counts_as_many_znodes() {
+    let mut members = Members::serving(|_| {});
+    let client = members.client(FOLLOWER, 1, 10_000);
+    let long = "x".repeat(members.replicas[LEADER].core.settings.record_bytes_max * 2 / 5);
+    members.submit(FOLLOWER, client, 1, OpCode::Multi, creates(&[("/t", 0), (&format!("/t/{long}"), 0)]));
+    members.run_until_idle();
+    members.answers(FOLLOWER, client.0);
+    (2..5).for_each(|xid| members.submit(FOLLOWER, client, xid, OpCode::Multi, in_vain("/t")));
+    members.run_until_idle();
+    assert_eq!(errors(&mut members, client.0), [NoNode, NoNode, ThrottledOp]);
+}
