@@ -39,11 +39,17 @@ impl Source<'_> {
             return Err(Error::Hidden(top.to_owned()));
         }
         let mut caveats = Vec::from_iter(jump);
-        // Also one whose parent did not exist then: an undo would delete it with that parent.
+        let is_shown = |path: &str| znodes.binary_search_by(|znode| znode.path.as_str().cmp(path)).is_ok();
         for forgotten in self.bounds.forgotten.iter().filter(|it| scope.has(it)) {
-            if !hidden.iter().any(|above| is_within(forgotten, above)) {
-                caveats.push(format!("The past of {forgotten} is forgotten, by ringkeeper.historyForget."));
-                hidden.push(forgotten.clone());
+            let named = match asker.filter(|_| !path::parent(forgotten).is_some_and(is_shown)) {
+                // Its parent may be newer. An undo must not delete it with that.
+                Some(asker) => Sight { timeline: &timeline, asker }.name_today(forgotten, top)?,
+                None => Some(forgotten.as_str()),
+            };
+            if let Some(named) = named.filter(|named| !hidden.iter().any(|above| is_within(named, above))) {
+                let caveat = format!("The past of {named} is forgotten, by ringkeeper.historyForget.");
+                caveats.extend((named == forgotten).then_some(caveat));
+                hidden.push(named.to_owned());
             }
         }
         if is_within(top, path::ZOOKEEPER) {

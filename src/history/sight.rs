@@ -124,6 +124,15 @@ impl Sight<'_> {
         Ok(today)
     }
 
+    /// How far the asker gets from `top` towards `path` in the living tree: to it, or to an ancestor that is closed.
+    /// `None`: an ancestor is missing.
+    pub fn name_today<'p>(&self, path: &'p str, top: &str) -> Result<Option<&'p str>, Error> {
+        let ancestors = Vec::from_iter(guards(path, top).skip(1));
+        let mut downwards = ancestors.iter().zip(self.asker.present(&ancestors)?).rev();
+        let end = downwards.find(|(_, it)| it.czxid.is_none() || !self.rights(&it.acl).reads);
+        Ok(end.map_or(Some(path), |(ancestor, it)| it.czxid.map(|_| *ancestor)))
+    }
+
     /// Takes out what is hidden, and returns the highest of those paths. `znodes`: sorted, as they were at `zxid`.
     pub fn hide_znodes(&self, znodes: &mut Vec<Znode>, zxid: Zxid) -> Result<Vec<String>, Error> {
         let paths = Vec::from_iter(znodes.iter().map(|znode| znode.path.clone()));

@@ -340,6 +340,9 @@ fn a_forgotten_subtree_is_hidden_from_everybody() {
     assert_eq!(server.source().past("/t/key/a", zxid(4), None, None), Err(Error::Forgotten("/t/key/a".into())));
     server.bounds.forgotten = vec!["/t/key/a".into()];
     assert_eq!(server.source().past("/t", zxid(1), None, Some(&server)).unwrap().hidden, ["/t/key/a"]);
+    server.set_acl("/t/key", &closed());
+    let past = server.source().past("/t", zxid(1), None, Some(&server)).unwrap();
+    assert_eq!((past.hidden, past.known.caveats), (vec!["/t/key".to_owned()], vec![]));
 }
 
 #[test]

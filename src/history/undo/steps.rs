@@ -13,7 +13,7 @@ use bytes::Bytes;
 use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Acl, Id, Perms, path};
 
-use super::{Difference, Plan, acl_of, kind};
+use super::{Difference, Plan, acl_of, kind, upwards};
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Step {
@@ -127,6 +127,8 @@ impl Plan {
                 Difference::Change { then, sets_value, .. } => (sets_value.then_some(&*then.path), Perms::WRITE),
             };
             path.into_iter().for_each(|path| *needs.entry(path).or_default() |= permission);
+            // These need no permission, but they lead a reader there.
+            upwards(difference.path()).skip(1).for_each(|ancestor| _ = needs.entry(ancestor).or_default());
         }
         let [mut first, mut writes, mut deletions, mut last] = [const { Vec::new() }; 4];
         for difference in &self.differences {
@@ -201,6 +203,11 @@ pub fn progress(steps: &[Step], done: usize, unsure: usize) -> String {
         let more = if others.is_empty() { String::new() } else { format!(" and of {} more", others.len()) };
         text += &format!("; the ACL of {}{more} still has an extra entry for you", first.path());
         text += " (above the path of the undo, remove it with `ringkeeper shell acl`)";
+    }
+    let is_acl = |step: &&Step| matches!(step, Step::SetAcl { .. });
+    let narrowed: BTreeSet<&str> = steps[..done + unsure].iter().filter(is_acl).map(Step::path).collect();
+    if let Some(step) = steps[done + unsure..].iter().filter(is_acl).find(|step| narrowed.contains(step.path())) {
+        text += &format!("; clients may be shut out until {} has its old ACL", step.path());
     }
     text + "; the same undo again shows and does the rest"
 }
