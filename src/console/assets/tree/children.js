@@ -23,7 +23,7 @@ export function Children({ path, chosen }) {
   const [reverse, setReverse] = useState(false);
   const [{ top, height }, setView] = useState({ top: 0, height: 0 });
   const [wanted, setCursor] = useState(0);
-  const [offset, anchor, shown] = [useRef(0), useRef(), useRef()];
+  const [offset, anchor, shown, stretched] = [useRef(0), useRef(), useRef(), useRef(1)];
   // One request at a time, for wherever the list is by then: dragging the scrollbar builds no queue.
   const fetchRows = async () => {
     const before = shown.current;
@@ -47,14 +47,14 @@ export function Children({ path, chosen }) {
 
   const measure = () => setView({ top: box.current.scrollTop, height: box.current.clientHeight });
   useLayoutEffect(() => {
-    const shift = data !== shown.current && isCurrent && top > 0 ? data.shift : 0;
-    shown.current = data;
-    if (shift) {
-      box.current.scrollTop = top + (shift * ROW) / stretch;
-      setCursor(Math.max(0, wanted + shift));
+    const [isNew, before] = [data !== shown.current && isCurrent && top > 0, stretched.current];
+    [shown.current, stretched.current] = [data, stretch];
+    if (isNew && (data.shift || before !== stretch)) {
+      box.current.scrollTop = (top * before + data.shift * ROW) / stretch;
+      setCursor(Math.max(0, wanted + data.shift));
       measure();
     } else if (data && (!isCurrent || data.offset > first || Math.abs(data.offset - offset.current) >= STEP)) reload();
-  }, [data, first, filter, reverse]);
+  }, [data, first, stretch, filter, reverse]);
   useLayoutEffect(() => {
     const sizes = new ResizeObserver(measure);
     sizes.observe(box.current);
