@@ -72,6 +72,7 @@ fn rare_seeds_keep_every_promise() {
         (613_895, "power fails again before a start has noted what it found"),
         (700_493, "a multi replaces a closed znode by an open one"),
         (701_069, "snapshots of transactions without a quorum take the last inodes"),
+        (900_482, "the operator ends a session that has just ended"),
     ];
     for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {

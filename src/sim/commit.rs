@@ -54,6 +54,8 @@ pub struct Commits {
     pub local_sessions: bool,
     /// Local sessions whose createSession a leader has proposed. From then on every member may grant them.
     pub upgrading: BTreeSet<i64>,
+    /// Sessions whose end a member has begun for the operator. They need not have been silent.
+    pub operator_ends: BTreeSet<i64>,
 }
 
 const SESSION_EXPIRED: i32 = -112;
@@ -83,6 +85,7 @@ impl Commits {
             capacity: None,
             local_sessions: false,
             upgrading: BTreeSet::new(),
+            operator_ends: BTreeSet::new(),
         }
     }
 
@@ -115,6 +118,12 @@ impl Commits {
             Txn::CreateSession { .. } => return Ok(()),
             Txn::CloseSession { .. } if xid == 0 => {
                 expired.push(Expired { session, opened_ms: self.model.session(session).unwrap_or(0) });
+                return Ok(());
+            }
+            // The operator has come too late.
+            Txn::Error { code: SESSION_EXPIRED }
+                if xid == 0 && self.operator_ends.contains(&session) && self.model.session(session).is_none() =>
+            {
                 return Ok(());
             }
             // The leader notes a session's move.

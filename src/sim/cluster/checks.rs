@@ -158,7 +158,7 @@ impl<M: Machine> Cluster<M> {
         }
         if let Txn::CloseSession { .. } = entry.txn
             && entry.header.cxid.0 == 0
-            && !self.ended_sessions.asked.contains(&entry.header.session.0)
+            && !self.history.commits.operator_ends.contains(&entry.header.session.0)
         {
             let session = entry.header.session.0;
             self.note(|| format!("member {leader}: session {session:#x} expires"));

@@ -1,7 +1,5 @@
 //! The operator ends sessions at any member, during the faults (invariant 59).
 
-use std::collections::BTreeSet;
-
 use ringkeeper_machines::replica::Ending;
 use ringkeeper_wire::base::{AuthIds, Id, SessionId, Zxid};
 
@@ -9,14 +7,8 @@ use super::Sabotage;
 use super::machine::Machine;
 use super::world::{Cluster, WorldEvent};
 
-#[derive(Default)]
-pub struct EndedSessions {
-    /// All that the operator has tried to end. They need not have been silent.
-    pub asked: BTreeSet<i64>,
-    awaited: Option<Awaited>,
-}
-
-struct Awaited {
+/// The end that the operator waits for.
+pub struct AwaitedEnd {
     /// The member that was asked, and its life.
     at: (usize, u32),
     session: SessionId,
@@ -41,7 +33,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let (session, mut ending) = (SessionId(self.clients[client].session), None);
-        self.ended_sessions.asked.insert(session.0);
+        let is_first_try = self.history.commits.operator_ends.insert(session.0);
         self.replica_turn(member, |machine, now, out| {
             let by = AuthIds::from(vec![Id::new("super", "")]);
             ending = machine.replica().map(|replica| replica.end_session(session, &by, now, out));
@@ -50,7 +42,9 @@ impl<M: Machine> Cluster<M> {
         self.note(|| format!("member {member} is to end session {session}: {ending:?}"));
         if let Some(Ending::Begun { .. }) = ending {
             let at = (member, self.members[member].life);
-            self.ended_sessions.awaited = Some(Awaited { at, session, gone_by: None });
+            self.awaited_end = Some(AwaitedEnd { at, session, gone_by: None });
+        } else if is_first_try {
+            self.history.commits.operator_ends.remove(&session.0);
         }
         Ok(())
     }
@@ -59,14 +53,14 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn check_session_end(&mut self, member: usize) -> Result<(), String> {
         let is_hasty = self.is_sabotaged(Sabotage::EndsBeforeCommit);
         let this = &mut self.members[member];
-        let awaited = self.ended_sessions.awaited.as_mut().filter(|it| it.at == (member, this.life) && !this.is_cut());
-        let Some(Awaited { session, gone_by, .. }) = awaited else { return Ok(()) };
+        let awaited = self.awaited_end.as_mut().filter(|it| it.at == (member, this.life) && !this.is_cut());
+        let Some(AwaitedEnd { session, gone_by, .. }) = awaited else { return Ok(()) };
         let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
         if !(replica.has_session_ended(*session, gone_by) || is_hasty && gone_by.is_some()) {
             return Ok(());
         }
         let (session, committed) = (*session, replica.last_committed());
-        self.ended_sessions.awaited = None;
+        self.awaited_end = None;
         self.summary.ended_sessions += 1;
         let expired = self.history.on_claim(&format!("member {member}, to the operator,"), committed.0)?;
         self.ended(expired)?;

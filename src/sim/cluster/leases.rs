@@ -58,7 +58,7 @@ impl<M: Machine> Cluster<M> {
             if !self.history.has_leaders {
                 continue; // `standalone_expiry` is stricter.
             }
-            if self.ended_sessions.asked.contains(&session) {
+            if self.history.commits.operator_ends.contains(&session) {
                 // The operator does not wait for the lease, which ends within the longest timeout.
                 self.expiries.0.insert(session, self.now + 20 * self.plan.tick_ms as u64 * 1000);
                 continue;

@@ -9,7 +9,7 @@ use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
 use super::Summary;
-use super::ended_sessions::EndedSessions;
+use super::ended_sessions::AwaitedEnd;
 use super::expiry::ExpiryChecker;
 use super::history::History;
 use super::hostile_peer::HostilePeer;
@@ -189,7 +189,7 @@ pub struct Cluster<M: Machine> {
     /// The newest zxid shown to anybody.
     pub(super) shown: i64,
     pub(super) expiries: Expiries,
-    pub(super) ended_sessions: EndedSessions,
+    pub(super) awaited_end: Option<AwaitedEnd>,
     pub(super) liveness: Liveness,
     pub(super) past: PastChecker,
     pub(super) summary: Summary,
@@ -252,7 +252,7 @@ impl<M: Machine> Cluster<M> {
             standalone_expiry: StandaloneExpiryChecker::default(),
             shown: 0,
             expiries: Expiries::default(),
-            ended_sessions: EndedSessions::default(),
+            awaited_end: None,
             liveness: Liveness::default(),
             past: PastChecker::new(options.seed),
             summary: Summary::default(),
