@@ -73,6 +73,8 @@ fn rare_seeds_keep_every_promise() {
         (700_493, "a multi replaces a closed znode by an open one"),
         (701_069, "snapshots of transactions without a quorum take the last inodes"),
         (900_482, "the operator ends a session that has just ended"),
+        (901_898, "a follower without a link holds its clients through a hand-over"),
+        (902_220, "the same through a planned epoch"),
     ];
     for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {

@@ -1,6 +1,8 @@
 //! Whether each learner is in step, how fresh its reports of sessions are, and how long it may go on serving clients
 //! once it is silent or its link has ended.
 
+use std::collections::BTreeMap;
+
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::lease::Terms;
 
@@ -139,6 +141,12 @@ impl Learners {
 
     fn lingering(&self) -> impl Iterator<Item = &EndedLink> {
         self.ended.iter().filter(|ended| self.now() < ended.serves_until.max(ended.since.plus_ms(REPORT_AGE_MS_MAX)))
+    }
+
+    /// The server of each link that may have clients. A learner that has lost its link may keep them into the next epoch.
+    #[doc(hidden)]
+    pub fn homes(&self) -> BTreeMap<LinkId, ServerId> {
+        self.ended.iter().map(|ended| (ended.link, ended.server)).chain(self.servers()).collect()
     }
 
     /// The links that have just ended, or whose learners may still be serving.

@@ -1,8 +1,6 @@
 //! A session's *home* is the member that its client is connected to. It outlives the links of an epoch, and goes to the
 //! successor of a leader. Otherwise a late request through a member that the client has left could overtake newer ones.
 
-use std::collections::BTreeMap;
-
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{LinkId, ServerId, SessionId};
 use ringkeeper_wire::codec::succession::Home;
@@ -15,11 +13,11 @@ use crate::replica::member::events::Context;
 /// Tells the successor where the client of each session is.
 pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let core = &*cx.core;
-    let servers: BTreeMap<LinkId, ServerId> = leader.learners().servers().collect();
+    let servers = leader.learners().homes();
     let home = |(session, _)| {
         let server = match core.sessions.owner(session)? {
             Owner::Conn(_) => settings.me,
-            // Its link is gone, and so is the client's connection: no member may speak for it before it comes back.
+            // If its link is long forgotten, no member may speak for it before its client comes back.
             Owner::Learner(link) => servers.get(&link).copied().unwrap_or(ServerId(-1)),
             Owner::Member(server) => server,
         };

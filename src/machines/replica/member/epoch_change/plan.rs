@@ -8,11 +8,11 @@
 //!   And the leader tells it where each session's client is (`homes.rs`). The safety of the history depends on neither:
 //!   the successor gathers promises and compares histories like every leader. `codec::succession` has the packets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 
 use ringkeeper_state::mail::ToReplica;
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
 
 use crate::replica::EnsembleSettings;
@@ -172,9 +172,9 @@ impl EpochChange {
             cx.steps.master(|out| learners.announce(next.0, successor, out));
             // Sessions stay with the member that their clients are connected to, though its next link has another
             // number.
-            let servers: BTreeMap<LinkId, ServerId> = learners.servers().collect();
+            let servers = learners.homes();
             cx.core.sessions.unlink(|link| servers.get(&link).copied());
-            self.told = servers.into_values().collect();
+            self.told = learners.servers().map(|(_, server)| server).collect();
         }
         if let Some(hold) = &mut self.hold {
             (hold.next, hold.successor) = (Some(next), successor);
