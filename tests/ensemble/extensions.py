@@ -162,7 +162,7 @@ def wide_xids(member):
 
 def paging(member, other):
     """Names come and go meanwhile, also while the index is built."""
-    names = [f"n{random.getrandbits(40)}é" for _ in range(30_000)]
+    names = [f"n{number}é" for number in random.sample(range(2**40), 30_000)]
     is_over = threading.Event()
 
     def churn():

@@ -81,7 +81,8 @@ def pages(client: Client, path, limit=1000, details=(0, 0)):
 def fill(client: Client, path, names, data=b""):
     client.create(path)
     for at in range(0, len(names), 2000):
-        assert multi(client, *[(wire.CREATE, wire.create(f"{path}/{name}", data)) for name in names[at:at + 2000]])[0] != 0
+        told = multi(client, *[(wire.CREATE, wire.create(f"{path}/{name}", data)) for name in names[at:at + 2000]])
+        assert isinstance(told[0], str), [(names[at + slot][:80], error) for slot, error in enumerate(told) if error not in (0, -2)]
 
 
 def log_in(client: Client, scheme, credential=b""):
