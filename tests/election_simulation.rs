@@ -31,6 +31,11 @@ fn replay() {
 }
 
 #[test]
+fn a_handshake_that_is_granted_after_two_later_ones_breaks_no_promise() {
+    run(111_358, None).unwrap_or_else(|violation| panic!("{violation}"));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_run() {
     seeds::are_repeatable(run);
 }

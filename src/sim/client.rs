@@ -38,7 +38,8 @@ pub struct Client {
     /// The client reads nothing.
     pub stuck: bool,
     pub closing: bool,
-    /// The handshake before the last one got no answer, so the ensemble may have seen both at once.
+    /// The handshake before the last one got no answer, or one that the client had given up was granted since. The
+    /// ensemble may have seen them in any order.
     pub(crate) handshakes_overlap: bool,
     awaits_welcome: bool,
     pub received: u64,

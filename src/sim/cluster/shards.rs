@@ -172,6 +172,7 @@ impl<M: Machine> Cluster<M> {
         let swaps = self.is_sabotaged(Sabotage::EventAfterReply);
         let Cluster {
             members,
+            clients,
             connections,
             history,
             shown,
@@ -231,6 +232,9 @@ impl<M: Machine> Cluster<M> {
                     expiry.on_timeout_granted(link.checker.session, link.checker.timeout_ms);
                     let origin = Origin { shard: ShardId(link.checker.shard), conn };
                     standalone_expiry.on_granted(link.checker.session, origin, link.checker.timeout_ms, *now);
+                    if let Some(client) = link.client.map(|number| &mut clients[number]) {
+                        client.handshakes_overlap |= client.session == link.checker.session && client.link != Some(*id);
+                    }
                 }
             }
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
