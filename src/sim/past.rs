@@ -65,6 +65,13 @@ fn rows_of(step: &CommittedTxn) -> Vec<Row> {
     }
 }
 
+fn is_before(moment: Moment, (first_zxid, first_time): (Zxid, WallMs)) -> bool {
+    match moment {
+        Moment::Zxid(zxid) => zxid < first_zxid,
+        Moment::Time(time) => time < first_time,
+    }
+}
+
 fn znode(path: &str, node: &Node) -> Znode {
     let value = node.data.as_ref().map(|data| data.to_vec().into());
     Znode { path: path.into(), value, acl: node.acl.to_vec(), stat: node.stat(), stored_owner: node.owner }
@@ -89,7 +96,7 @@ impl Examiner<'_> {
             true => Moment::Zxid(header.zxid),
             false => Moment::Time(WallMs(header.time.0 + rng.below(5) as i64 - 2)),
         };
-        let query = Query {
+        let mut query = Query {
             path: top.to_owned(),
             is_subtree: rng.chance(600),
             session: rng.chance(200).then_some(header.session),
@@ -99,6 +106,7 @@ impl Examiner<'_> {
             limit: 1 + rng.below(200) as usize,
         };
         let depth = rng.chance(400).then(|| rng.below(3) as u32);
+        query.until = rng.chance(300).then(|| *rng.pick(&[Moment::Zxid(Zxid(row.0)), Moment::Time(WallMs(row.1))]));
         let excused = |result: Result<Result<(), String>, Error>| {
             result.unwrap_or_else(|error| if (self.is_excused)(&error) { Ok(()) } else { Err(error.to_string()) })
         };
@@ -113,7 +121,11 @@ impl Examiner<'_> {
         rows: &[Row],
         mut query: Query,
     ) -> Result<Result<(), String>, Error> {
-        for change in self.source.changes(&query, Some(self))?.changes {
+        let seen = match (self.source.changes(&query, Some(self)), query.until) {
+            (Err(Error::TooOld { from, .. }), Some(until)) if is_before(until, from) => return Ok(Ok(())),
+            (answer, _) => answer?,
+        };
+        for change in seen.changes {
             let then = [change.zxid.0, change.zxid.0 - 1].map(|zxid| self.model.node_at(&change.path, zxid));
             let then = then[usize::from(change.op != "create" && then[1].is_some())].map(|node| &node.acl[..]);
             if then
@@ -142,9 +154,10 @@ impl Examiner<'_> {
             Some(Moment::Time(time)) if time < from.1 => from.0.0,
             since => since.map_or(0, |since| resolve(steps, since)).max(from.0.0),
         };
+        let through = query.until.map_or(i64::MAX, |until| resolve(steps, until));
         let is_asked = |(zxid, _, session, _, path): &&Row| {
             let is_there = if query.is_subtree { is_within(path, &query.path) } else { *path == query.path };
-            is_there && *zxid > after && query.session.is_none_or(|asked| asked.0 == *session)
+            is_there && (after + 1..=through).contains(zxid) && query.session.is_none_or(|asked| asked.0 == *session)
         };
         let due = Vec::from_iter(rows.iter().rev().filter(is_asked).cloned());
         let is_right =
@@ -171,10 +184,9 @@ impl Examiner<'_> {
         depth: Option<u32>,
         summary: &mut Summary,
     ) -> Result<Result<(), String>, Error> {
-        let mut past = match (self.source.past(top, at, depth, None), at) {
-            (Err(Error::TooOld { from, .. }), Moment::Time(time)) if time < from.1 => return Ok(Ok(())),
-            (Err(Error::TooOld { from, .. }), Moment::Zxid(zxid)) if zxid < from.0 => return Ok(Ok(())),
-            (past, _) => past?,
+        let mut past = match self.source.past(top, at, depth, None) {
+            Err(Error::TooOld { from, .. }) if is_before(at, from) => return Ok(Ok(())),
+            past => past?,
         };
         // Servers write there without a transaction.
         past.znodes.retain(|znode| !undo::is_system(&znode.path));
