@@ -39,6 +39,11 @@ impl Source<'_> {
             return Err(Error::Hidden(top.to_owned()));
         }
         let mut caveats = Vec::from_iter(jump);
+        if matches!(at, Moment::Zxid(asked) if asked > self.through) {
+            caveats.push(format!(
+                "Nothing after zxid {zxid} is known here. Another member may know of changes up to {at}."
+            ));
+        }
         let is_shown = |path: &str| znodes.binary_search_by(|znode| znode.path.as_str().cmp(path)).is_ok();
         for forgotten in self.bounds.forgotten.iter().filter(|it| scope.has(it)) {
             let named = match asker.filter(|_| !path::parent(forgotten).is_some_and(is_shown)) {

@@ -250,6 +250,14 @@ fn a_time_that_occurred_twice_means_the_later_one_and_says_so() {
 }
 
 #[test]
+fn the_beginning_of_a_later_epoch_means_the_newest_state_and_says_so() {
+    let server = Server::counting();
+    let past = |at| server.source().past("/a", zxid(at), None, None).unwrap();
+    assert_eq!((past(5 << 32).zxid, past(30).known.caveats.len()), (Zxid(30), 0));
+    assert!(past(5 << 32).known.caveats[0].starts_with("Nothing after zxid 0x1e is known here"));
+}
+
+#[test]
 fn nothing_beyond_the_bounds_is_shown_and_the_error_names_the_oldest_time() {
     let mut server = Server::counting();
     assert_eq!(server.value(zxid(31)), Err(Error::TooNew { newest: Zxid(30) }));

@@ -152,6 +152,7 @@ def undo_leaves_what_is_hidden(rig):
         rig.zk.set(path, b"2")
     expected = rig.dump("/hid")
     expected["/open"] = (b"1", expected["/open"][1])
+    run(rig, "undo", "/hid", "--to", then, "--dry-run", code=9)
     done = run(rig, "undo", "/hid", "--to", then, "--yes", code=9)
     same(rig.dump("/hid"), expected)
     has(done.err, "4 paths could not be brought back")
