@@ -54,3 +54,8 @@ fn a_linearizable_read_without_a_quorum_is_noticed() {
 fn an_end_of_a_session_that_is_told_before_its_commit_is_noticed() {
     seeds::notice(run, Sabotage::EndsBeforeCommit, &["invariant 59"]);
 }
+
+#[test]
+fn a_needless_snapshot_for_a_member_that_holds_clients_is_noticed() {
+    seeds::notice(run, Sabotage::PrefersSnapshots, &["invariant 57"]);
+}

@@ -153,6 +153,20 @@ def a_connection_that_was_left(_):
         expect(sum(name.startswith("probe") for name in staying.children("/")) == 1, "its write has not happened")
 
 
+def a_late_observer(_):
+    """It has missed more than the new leader has in memory, and far more than a snapshot of this tree."""
+    with Cluster(["ringkeeper"] * 3, ["ringkeeper"], tick=CALM_TICK, settings=PATIENT) as cluster:
+        leader, observer = cluster.leader(), cluster[4]
+        with cluster.followers()[0].connect(LONG_SESSION_MS) as writer, observer.connect(LONG_SESSION_MS) as client:
+            client.create("/n")
+            cluster.settle()
+            observer.pause()
+            leader.kill()
+            writer.pipeline([("set", "/n", b"x")] * 1500)
+            observer.resume()
+            expect(not is_closed(client) and client.get("/n")[1].version == 1500, "the observer has kept its client")
+
+
 def no_leader_in_time(_):
     for hold_ms in 0, 300:
         with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings=f"{LONG_SESSIONS}ringkeeper.electionHoldMs={hold_ms}\n") as cluster:
@@ -165,7 +179,7 @@ def no_leader_in_time(_):
 
 
 def main():
-    checks = {check.__name__: check for check in (writers, beside_apache, a_connection_that_was_left, no_leader_in_time)}
+    checks = {check.__name__: check for check in (writers, beside_apache, a_connection_that_was_left, a_late_observer, no_leader_in_time)}
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("names", nargs="*", metavar="CHECK", default=list(checks))
     parser.add_argument("--kills", type=int, default=6)

@@ -2,7 +2,9 @@
 //! mailboxes. The power may be cut after every effect.
 
 use ringkeeper_machines::replica;
-use ringkeeper_machines::replica::{EpochFile, PeerEffect, PeerNews, Reload, ReloadOrder, Stretch, StretchEffect};
+use ringkeeper_machines::replica::{
+    EpochFile, PeerEffect, PeerNews, Reload, ReloadOrder, Stretch, StretchEffect, StretchNews,
+};
 use ringkeeper_state::journal::{Batch, DiskEffect, DiskNews};
 use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_wire::base::{LinkId, Now, ShardId};
@@ -428,9 +430,13 @@ fn failure() -> DiskNews {
 impl<M: Machine> Cluster<M> {
     fn stretch_effect(&mut self, member: usize, effect: StretchEffect) {
         self.note(|| format!("member {member}: {effect:?}"));
+        let prefers_snapshots = self.is_sabotaged(Sabotage::PrefersSnapshots);
         let stretches = &mut self.members[member].stretches;
         let link = match effect {
-            StretchEffect::Read(order) => {
+            StretchEffect::Read(mut order) => {
+                if prefers_snapshots {
+                    order.bytes_max = order.bytes_max.min(1000);
+                }
                 let link = order.link;
                 stretches.insert(link, Stretch::new(order));
                 link
@@ -459,6 +465,9 @@ impl<M: Machine> Cluster<M> {
             self.schedule_for_member(member, latency, MemberEvent::StretchSteps(link));
         } else if stretch.is_over() {
             stretches.remove(&link);
+        }
+        if let Some(StretchNews::Refused { why, .. }) = &news {
+            self.check_refused_stretch(member, link, why)?;
         }
         match news {
             Some(news) => self.replica_turn(member, |machine, now, out| {

@@ -2,7 +2,7 @@
 //! (invariant 39), the other members' clients must not notice (57), and a connection that its client has left must not
 //! write any more (6).
 
-use ringkeeper_wire::base::Epoch;
+use ringkeeper_wire::base::{Epoch, LinkId};
 
 use super::machine::Machine;
 use super::member::Stop;
@@ -170,6 +170,18 @@ impl<M: Machine> Cluster<M> {
                 return Err(format!("link {id} at member {member} still waits for {asked:?} (invariant 57)"));
             }
             self.summary.kept_connections += 1;
+        }
+        Ok(())
+    }
+
+    /// No stretch of these short runs is so long that a learner should lose its clients to a snapshot.
+    pub(super) fn check_refused_stretch(&self, master: usize, link: LinkId, why: &str) -> Result<(), String> {
+        let Some((wire, end)) = self.network.find(master, link) else { return Ok(()) };
+        let learner = self.network.wires[&wire].ends[1 - end].member;
+        let mut links = self.connections.values().filter(|it| it.member == learner).map(|it| &it.link);
+        let holds = links.any(|link| link.at_server && !link.closing && link.checker.phase == ConnPhase::Live);
+        if self.plan.only_elections && holds && why.contains("take more than") {
+            return Err(format!("member {learner} holds clients, and gets a snapshot because {why} (invariant 57)"));
         }
         Ok(())
     }

@@ -129,6 +129,8 @@ pub enum Sabotage {
     ReadsWithoutQuorum,
     /// The operator is told that a session has ended when that is only proposed.
     EndsBeforeCommit,
+    /// A learner that holds clients gets a snapshot, because what it lacks is longer than that.
+    PrefersSnapshots,
 }
 
 /// The counters of a run.

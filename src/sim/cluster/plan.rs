@@ -197,7 +197,7 @@ impl Plan {
             sync_limit: 5,
             think_us: *rng.pick(&[60_000, 150_000]),
             segment_bytes: *rng.pick(&SEGMENT_BYTES[..2]),
-            commit_log_count: *rng.pick(&[50, 500]),
+            commit_log_count: *rng.pick(&[5, 50, 500]),
             epoch_txns_max: u32::MAX,
             leader_serves: true,
             snapshots_only: false,

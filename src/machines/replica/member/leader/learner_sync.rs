@@ -10,16 +10,19 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{StreamChunks, stream};
-use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_zab::{History, Learners, Plan, SyncKind};
 
-use crate::replica::core::Core;
 use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 use crate::replica::recovery::put_committed;
 use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
+
+/// A snapshot costs a learner the clients that it holds, so it gets a stretch of this length however small the tree is.
+/// A much longer one would not arrive within the hold, and would delay a quorum that needs this learner.
+const HELD_STRETCH_BYTES: u64 = 16 << 20;
 
 pub struct LearnerSync {
     /// The latest committed transactions.
@@ -34,6 +37,8 @@ pub struct LearnerSync {
     reading_ms: Option<u64>,
     /// Learners get snapshots, which need no disk, until the next epoch has begun.
     avoids_reading: bool,
+    /// Learners that have nothing newer than this epoch may hold clients until then.
+    holds: Option<(Epoch, Instant)>,
 }
 
 // The transactions in memory.
@@ -53,6 +58,7 @@ impl LearnerSync {
             unread: BTreeSet::new(),
             reading_ms: None,
             avoids_reading: false,
+            holds: None,
         }
     }
 
@@ -108,6 +114,11 @@ impl LearnerSync {
 
 // Synchronizing one learner.
 impl LearnerSync {
+    /// This server begins to lead after the epoch `lost`.
+    pub fn expect_holds(&mut self, lost: Epoch, until: Instant) {
+        self.holds = Some((lost, until));
+    }
+
     /// Queues what a learner lacks behind `learner_last`. Returns the last zxid of that; `None` if there is no room for
     /// another synchronization, and the link is closed.
     pub fn begin(
@@ -126,7 +137,7 @@ impl LearnerSync {
             Plan::Trunc { to } => self.send_history(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
             Plan::Older => {
                 let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
-                match factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx.core)) {
+                match factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx)) {
                     Some(order) => self.read_stretch(order, role.learners(), cx),
                     None => send_snapshot(link, role, cx),
                 }
@@ -156,8 +167,9 @@ impl LearnerSync {
     }
 
     /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
-    /// smaller than `factor` times a snapshot.
-    fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, core: &Core) -> Option<StretchOrder> {
+    /// smaller than `factor` times a snapshot, or than [`HELD_STRETCH_BYTES`].
+    fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
+        let core = &*cx.core;
         let through = self.history.oldest().unwrap_or(self.history.last());
         let segments = core.journal.segments_from(after);
         if segments.is_empty() || through > core.journal.last_durable() {
@@ -166,6 +178,8 @@ impl LearnerSync {
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(&core.tree, core.sessions.len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
+        let may_hold = self.holds.is_some_and(|(lost, until)| Epoch::of(after) <= lost && cx.now.mono < until);
+        let bytes_max = if may_hold && after > Zxid::ZERO { bytes_max.max(HELD_STRETCH_BYTES) } else { bytes_max };
         Some(StretchOrder { link, journal: core.journal.identity(), segments, after, through, bytes_max })
     }
 

@@ -52,6 +52,7 @@ impl Member {
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
+        self.learner_sync.expect_holds(self.epochs.current(), cx.now.mono.plus_ms(self.election_hold.hold_ms));
         cx.core.telemetry.proposal_sizes = Sizes::default();
     }
 
