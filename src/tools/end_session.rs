@@ -27,7 +27,7 @@ fn parse_session(text: &str) -> Result<SessionId, &'static str> {
 
 pub fn run(args: &EndSessionArgs) -> ExitCode {
     let session = args.session;
-    let answer = match args.server.ask("POST", &format!("/end-session?session={session}")) {
+    let answer = match args.server.ask_any("POST", &format!("/end-session?session={session}")) {
         Ok(answer) => answer,
         Err(why) => {
             eprintln!("ringkeeper: {why} [RK4031]");

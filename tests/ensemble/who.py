@@ -126,7 +126,9 @@ def admin(member):
 def command(member, session, password=PASSWORD):
     """The exit code of `ringkeeper end-session`, and all that it said."""
     login = ["--user", "super"] if password else []
-    said = subprocess.run([BINARY, "end-session", session, "--admin", admin(member), "--connect-timeout", "60", *login],
+    dead_first = f"127.0.0.1:{servers.unused_ports(1)[0]},{admin(member)}"
+    said = subprocess.run([BINARY, "end-session", session, "--admin", dead_first if password == PASSWORD else admin(member),
+                           "--connect-timeout", "60", *login],
                           capture_output=True, text=True, env=os.environ | {"RINGKEEPER_PASSWORD": password})
     return said.returncode, said.stdout + said.stderr
 

@@ -75,6 +75,12 @@ def precedence():
         run("profile remove here")
         run("profile show", 1, "no default profile")
 
+        run(f"profile set listed -s {server.where} --admin {nobody},{server.admin} --user super --password-file pw")
+        for line in "history /locked", "shell cat /locked --at now", "backup save copy", "status --wait 60":
+            expect(nobody not in run(f"{line} --profile listed"), f"{line} has not passed over the dead admin port")
+        run("shell watchers /locked --profile listed", 1, "No watcher of /locked")
+        run("slow --profile listed", 1, "asks one admin port")
+
 
 def broken():
     with Desk() as desk:

@@ -70,6 +70,8 @@ def bad_days():
         missing = ",".join(str(sid) for sid in sorted([leader.sid, other.sid]))
         alone = until("no quorum", "looking silent silent", *at(asked), says=[f"at least 1 of the servers {missing}", "help recover"])
         expect(alone["members"][asked.sid - 1]["zxid"], f"the survivor's zxid is missing: {alone}")
+        listed = f"{leader.admin}, {asked.admin},{other.admin}"
+        until("no quorum", "looking silent silent", "--server", asked.where, "--admin", listed)
         code, out, _ = status(*at(asked), *PATIENT)
         expect(code == 4 and out.startswith("NO QUORUM: 1 of 3 voters answer") and "\x1b" not in out, out)
         until("no quorum", "looking", "--server", asked.where, "--admin", other.admin, says=["the list of members is not known"])
@@ -148,7 +150,7 @@ def bundle():
             expect(words in files[name], f"{name} lacks {words}: {files[name]}")
 
         before = file.read_bytes()
-        for target, words in [(file, "exists already"), (cluster.directory / "no/such.tar.gz", "cannot write")]:
+        for target, words in [(file, "exists already"), ("-", "name of a file"), (cluster.directory / "no/such.tar.gz", "cannot write")]:
             code, _, err = status("--bundle", target, *at(server))
             expect(code == 1 and words in err and "RK6041" in err and file.read_bytes() == before, f"{code}: {err}")
         expect(status("--server", "a:b", "--admin", server.admin)[0] == 2, "a wrong address is no wrong usage")

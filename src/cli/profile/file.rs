@@ -38,7 +38,7 @@ const fn key(name: &'static str, kind: Kind, variable: &'static str, of: &'stati
 #[rustfmt::skip]
 pub static KEYS: [Key; 12] = [
     key("server", Kind::Servers, "RINGKEEPER_SERVER", "", "The client ports of the servers, with commas between them"),
-    key("admin", Kind::Admin, "RINGKEEPER_ADMIN", "server", "The admin port of one of them"),
+    key("admin", Kind::Admin, "RINGKEEPER_ADMIN", "server", "The admin port of one of them, or several with commas between them"),
     key("user", Kind::Name, "RINGKEEPER_USER", "", "The user to log in as"),
     key("password-file", Kind::PasswordFile, "RINGKEEPER_PASSWORD_FILE", "user", "A file with the user's password"),
     key("login", Kind::Login, "RINGKEEPER_LOGIN", "", "How to log in: digest, sasl or kerberos"),
@@ -82,17 +82,22 @@ impl Key {
     /// Errors: what is wrong with `value`, in words that follow the key.
     pub fn check(&self, value: &str) -> Result<(), &'static str> {
         const SECRET: &str = "must not hold a password; name a file with it in password-file";
-        let port = ["http://", "https://"].iter().find_map(|it| value.strip_prefix(it)).unwrap_or(value);
+        const NO_LIST: &str = "must be HOST:PORT, or several with commas between them";
+        let ports = || {
+            let ports = value.split(',').map(str::trim);
+            ports.map(|port| ["http://", "https://"].iter().find_map(|it| port.strip_prefix(it)).unwrap_or(port))
+        };
+        let has_login = |port: &str| port.split('/').next().is_some_and(|it| it.contains('@'));
         let is_host = |host: &str| host.chars().all(|c| c.is_alphanumeric() || ".-_:%".contains(c));
         let are_servers = || Options::new(value).is_ok_and(|it| it.servers.iter().all(|at| is_host(&at.host)));
-        let is_admin = || parse_address(port.trim_end_matches('/'), 0).is_ok_and(|at| is_host(&at.host));
+        let is_admin = |port: &str| parse_address(port.trim_end_matches('/'), 0).is_ok_and(|at| is_host(&at.host));
         match self.kind {
             _ if value.is_empty() => Err("has no value"),
             _ if value.contains(|c: char| c.is_control() || c == saved::NO_TEXT) => Err("is not plain text in UTF-8"),
             Kind::Name if value.contains(':') => Err(SECRET),
-            Kind::Servers | Kind::Admin if port.split('/').next().is_some_and(|it| it.contains('@')) => Err(SECRET),
-            Kind::Servers if !are_servers() => Err("must be HOST:PORT, or several with commas between them"),
-            Kind::Admin if !is_admin() => Err("must be one HOST:PORT"),
+            Kind::Servers | Kind::Admin if ports().any(has_login) => Err(SECRET),
+            Kind::Servers if !are_servers() => Err(NO_LIST),
+            Kind::Admin if !ports().all(is_admin) => Err(NO_LIST),
             Kind::Login if !matches!(value, "digest" | "sasl" | "kerberos") => Err("must be digest, sasl or kerberos"),
             Kind::Switch if !matches!(value, "true" | "false") => Err("must be true or false"),
             _ => Ok(()),
@@ -228,7 +233,8 @@ mod tests {
             ("hush==", "unknown"),
             ("user = super:hush", "must not hold a password"),
             ("admin = http://super:hush@a", "must not hold a password"),
-            ("admin = hush:1,b:2", "one HOST:PORT"),
+            ("admin = http://a/,http://super:hush@b", "must not hold a password"),
+            ("admin = hush:1,b:c", "must be HOST:PORT"),
             ("login = hush", "digest, sasl or kerberos"),
             ("user = \"hush", "quote"),
             ("user = # hush", "no value"),

@@ -89,8 +89,8 @@ impl ServerInfo {
             if listed.len() > options.servers.len() { Vec::from_iter(listed) } else { options.servers.clone() };
         let console = shell
             .admin
-            .clone()
-            .map(|admin| (shell.options.clone(), admin))
+            .as_deref()
+            .map(|list| (shell.options.clone(), crate::admin_list::choose(list, &shell.options).to_owned()))
             .or_else(|| usual_console(&options, &server));
         ServerInfo { members, options, console }
     }

@@ -10,6 +10,7 @@ use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
 use super::ask;
+use crate::admin_list;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AdminAddress {
@@ -19,7 +20,12 @@ pub struct AdminAddress {
 }
 
 impl AdminAddress {
-    pub fn parse(text: &str) -> Result<AdminAddress, String> {
+    pub fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
+        let ports: Vec<_> = admin_list::ports(list).map(AdminAddress::parse).collect::<Result<_, _>>()?;
+        if ports.is_empty() { Err("--admin names no admin port".to_owned()) } else { Ok(ports) }
+    }
+
+    fn parse(text: &str) -> Result<AdminAddress, String> {
         let scheme = ["http://", "https://"].into_iter().find(|it| text.starts_with(it)).unwrap_or_default();
         Ok(AdminAddress { scheme, at: parse_address(text[scheme.len()..].trim_end_matches('/'), http::ADMIN_PORT)? })
     }

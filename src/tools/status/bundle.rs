@@ -39,6 +39,9 @@ type Collected = (String, Result<String, String>);
 
 pub fn check_target(file: &Path) -> Result<(), String> {
     match file.symlink_metadata() {
+        _ if file == Path::new("-") => {
+            Err("standard output has the status; give --bundle the name of a file".to_owned())
+        }
         Ok(_) => Err(format!("{} exists already; give --bundle another name", file.display())),
         Err(_) if file.file_name().is_none() => Err(format!("{} is not the name of a file", file.display())),
         Err(_) => Ok(()),

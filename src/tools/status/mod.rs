@@ -63,9 +63,9 @@ pub fn run(args: &StatusArgs) -> ExitCode {
 fn report(args: &StatusArgs) -> Result<u8, (u8, String)> {
     let (usage, unwritten) = (|why| (2, format!("{why} [RK6040]")), |why| (1, format!("{why} [RK6041]")));
     let options = Options { chroot: String::new(), ..args.connect.options().map_err(usage)? };
-    let admin = args.admin.as_deref().map(AdminAddress::parse).transpose().map_err(usage)?;
+    let admin = args.admin.as_deref().map_or(Ok(Vec::new()), AdminAddress::parse_list).map_err(usage)?;
     args.bundle.as_deref().map(bundle::check_target).transpose().map_err(unwritten)?;
-    let (observed, verdict) = with_progress("asking the members", || until_good(&options, admin.as_ref(), args.wait));
+    let (observed, verdict) = with_progress("asking the members", || until_good(&options, &admin, args.wait));
     let has_colour = std::io::stdout().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
     let text = match args.json {
         true => format!("{}\n", screen::json(&observed, &verdict)),
@@ -84,7 +84,7 @@ fn report(args: &StatusArgs) -> Result<u8, (u8, String)> {
     Ok(verdict.condition.exit_code())
 }
 
-fn until_good(options: &Options, admin: Option<&AdminAddress>, seconds: u64) -> (Observed, Verdict) {
+fn until_good(options: &Options, admin: &[AdminAddress], seconds: u64) -> (Observed, Verdict) {
     let began = Instant::now();
     loop {
         let observed = observe::observe(options, admin);

@@ -99,16 +99,16 @@ fn list_by_word(options: &Options, address: &PeerAddress) -> Option<View> {
 struct Start<'a> {
     options: &'a Options,
     /// The operator's --admin.
-    named: Option<&'a AdminAddress>,
+    named: &'a [AdminAddress],
     given: Vec<Given>,
     admins: BTreeMap<AdminAddress, Result<Identity, String>>,
 }
 
-pub fn observe(options: &Options, named: Option<&AdminAddress>) -> Observed {
+pub fn observe(options: &Options, named: &[AdminAddress]) -> Observed {
     let mut start = Start { options, named, given: Vec::new(), admins: BTreeMap::new() };
     let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
     addresses.retain(|it| seen.insert(it.clone()));
-    let admins = addresses.iter().map(|it| start.admin_on(&it.host)).chain(named.cloned());
+    let admins = addresses.iter().map(|it| start.admin_on(&it.host)).chain(named.iter().cloned());
     let admins = Vec::from_iter(BTreeSet::from_iter(admins));
     (start.given, start.admins) = both(
         || at_once(&addresses, |it| Given::ask(options, it)),
@@ -136,7 +136,8 @@ pub fn observe(options: &Options, named: Option<&AdminAddress>) -> Observed {
 
 impl Start<'_> {
     fn admin_on(&self, host: &str) -> AdminAddress {
-        self.named.map_or_else(|| AdminAddress::usual(host), |named| named.on(host))
+        let named = self.named.iter().find(|named| named.at.host == host).or(self.named.first());
+        named.map_or_else(|| AdminAddress::usual(host), |named| named.on(host))
     }
 
     fn identities(&self) -> impl Iterator<Item = (&AdminAddress, &Identity)> {
@@ -172,15 +173,16 @@ impl Start<'_> {
             self.admin_of(given).is_some_and(|(found, _)| found == admin)
                 || ports.values().any(|port| ask::is_same(self.options, port, &given.address))
         };
-        self.named == Some(admin) || self.given.iter().any(is_known)
+        self.named.contains(admin) || self.given.iter().any(is_known)
     }
 
     /// A given address, without a list of members.
     fn alone(&self, given: &Given) -> Server {
-        let named = self.identities().find(|(admin, _)| self.named == Some(admin) && self.given.len() == 1);
+        let named =
+            self.identities().find(|(admin, _)| self.named == std::slice::from_ref(*admin) && self.given.len() == 1);
         let found = self.admin_of(given).or(named.filter(|(_, identity)| identity.list.is_none()));
         let admin = found.map(|(address, identity)| Admin::ask(self.options, address, identity)).ok_or_else(|| {
-            let tried = self.named.cloned().unwrap_or_else(|| self.admin_on(&given.address.host));
+            let tried = self.named.first().cloned().unwrap_or_else(|| self.admin_on(&given.address.host));
             self.admins[&tried].clone().err().unwrap_or_else(|| of_another(&tried))
         });
         let id = found.and_then(|(_, identity)| identity.id);
