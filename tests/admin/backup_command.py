@@ -223,6 +223,14 @@ def test_the_right_member_is_found():
         assert tree(follower) == kept
 
 
+def test_a_dead_member_is_asked_once():
+    with ensemble(3, config=NAMED) as members, folder() as here:
+        for dead in serving(members)[:2]:
+            dead.kill(signal.SIGKILL)
+        save = words("save", here / "backup", "--connect-timeout", 1, via=members)
+        until("each fault is named once", lambda: subprocess.run(save, capture_output=True).stderr.count(b"nothing listens") == 2)
+
+
 def test_transactions_are_guarded_and_audited_like_a_snapshot():
     with Server("audit.enable=true\n") as server, server.client() as client:
         def ask(after, **options):
@@ -315,6 +323,9 @@ def test_following_survives_leaders_deaths_restarts_and_a_restore():
         assert value_at(directory, hex(stats[b"second"].mzxid - 1), spare) == b"first"
         for moment, why in ("1h ago", "begins only"), (stats[b"restored"].mtime + 3_600_000, "ends at"), (in_gap, "nothing between"):
             backup("restore", directory, "--yes", "--at", moment, via=[spare], fails=[why, "RK7018"])
+        (lost := max(directory.glob("*.log"))).unlink()
+        for said in backup("verify", directory), backup("restore", directory, "--dry-run", via=[spare]):
+            assert f"{lost.stem}.snapshot has no log" in said
 
 
 def test_following_mends_its_log_bounds_its_files_and_notices_other_data():

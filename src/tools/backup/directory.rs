@@ -58,6 +58,18 @@ pub fn parts(directory: &Path) -> Result<Vec<Part<'_>>, String> {
     }
 }
 
+/// If the newest snapshot is in no part, the parts may end at an older state.
+pub fn lone_snapshot_warning(directory: &Path) -> Result<Option<String>, String> {
+    let lone = numbered(directory, "snapshot").map_err(at(directory))?.pop().filter(|part| !part.log().exists());
+    Ok(lone.map(|part| {
+        let file = part.snapshot();
+        format!(
+            "warning: {} has no log yet, or has lost it, and is left out; name that file to restore it",
+            file.display()
+        )
+    }))
+}
+
 impl Part<'_> {
     pub fn snapshot(&self) -> PathBuf {
         self.directory.join(format!("{:08}.snapshot", self.number))
@@ -172,6 +184,7 @@ impl Start {
 
 /// The state at `moment`, or the newest. Errors: the backup does not have it for sure.
 pub fn state_at(directory: &Path, moment: Option<Moment>) -> Result<Contents, String> {
+    lone_snapshot_warning(directory)?.inspect(|warning| note(warning));
     let parts = parts(directory)?;
     let Some(moment) = moment else { return newest(&parts) };
     let found = search(&parts, moment);

@@ -182,7 +182,10 @@ impl Members {
             self.ensemble.clone_from(&member.facts.ensemble);
         }
         let has_answered = |id: i64| roll.members.iter().any(|member| member.facts.id == Some(id));
-        let missing: Vec<_> = self.named.iter().filter(|(id, _)| !has_answered(**id)).collect();
+        let has_failed = |at: &String| {
+            !self.is_guess && self.given.contains(at) && roll.members.iter().all(|member| member.address != *at)
+        };
+        let missing: Vec<_> = self.named.iter().filter(|(id, at)| !has_answered(**id) && !has_failed(at)).collect();
         let answers: Vec<_> = at_once(&missing, |(id, address)| self.ask_named(**id, address));
         answers.into_iter().for_each(|answer| roll.add(answer));
         Ok(roll)

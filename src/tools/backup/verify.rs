@@ -71,10 +71,7 @@ fn directory(path: &Path) -> Result<(), String> {
         let lead = if index == 0 { "Every moment" } else { "After a gap, every moment" };
         say(&format!("{lead} from {from} to {to} can be restored: {}.", plural(*transactions as usize, "transaction")));
     }
-    let snapshots = directory::numbered(path, "snapshot").map_err(at(path))?;
-    if let Some(lone) = snapshots.last().filter(|part| !part.log().exists()) {
-        say(&format!("warning: {} has no log yet, or has lost it", lone.snapshot().display()));
-    }
+    directory::lone_snapshot_warning(path)?.inspect(|warning| say(warning));
     match newest {
         Some(newest) if faults.is_empty() => {
             say(&format!("The backup is whole: {newest}. Every digest is the one that the server had."));
