@@ -164,7 +164,9 @@ impl User {
 
 pub(super) fn check_path(path: &str) -> Result<(), Failure> {
     if path.len() > limits::CONSOLE_PATH_BYTES_MAX {
-        return Err(bad_request("the path is too long for the console: use `ringkeeper shell`"));
+        return Err(bad_request(
+            "the path is too long for the console: use `ringkeeper shell`, and --data-dir for its past",
+        ));
     }
     if path::is_valid(path) { Ok(()) } else { Err(bad_request(format!("{path} is not a valid path"))) }
 }

@@ -171,7 +171,7 @@ fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Trailers, ReadError> {
     let used = tail.offset - input.offset;
     input.offset = tail.offset;
     if used != rest.len() as u64 {
-        return bad(format!("{} bytes behind the end", rest.len() as u64 - used));
+        return bad(format!("at least {} bytes behind the end", rest.len() as u64 - used));
     }
     Ok((digest, last_zxid))
 }

@@ -48,7 +48,7 @@ impl Moment {
             let advice = match () {
                 () if date(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
                 () if milliseconds(&lower).is_some() => "add the word ago, as in '2h ago'",
-                () if is_seconds => "a number counts milliseconds since 1970, so add 000",
+                () if is_seconds => "a number counts milliseconds since 1970, so add 000; a zxid is written with 0x",
                 () => FORMS,
             };
             format!("{:?} names no moment; {advice}", &text[..text.floor_char_boundary(64)])

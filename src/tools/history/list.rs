@@ -6,12 +6,13 @@ use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Change, User};
 use ringkeeper_history::json::parse_hex;
+use ringkeeper_history::moment::Moment;
 use ringkeeper_wire::base::SessionId;
 
 use super::source::{Place, Source, moment, note_caveats};
 use crate::operate::records::utc;
 use crate::shell::context::Shell;
-use crate::shell::failure::{NO, Outcome};
+use crate::shell::failure::{Kind, NO, Outcome};
 use crate::shell::output::{Cell, Format, Style, note};
 
 /// How many changes one request asks for.
@@ -61,6 +62,14 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
     let path = shell.options.server_path(&shell.path(args.path.as_deref().unwrap_or("/"))?);
     let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
     let (since, until, source) = (since?, until?, Source::open(shell, args.place.data_dir.as_deref())?);
+    let is_reversed = match (since, until) {
+        (Some(Moment::Time(since)), Some(Moment::Time(until))) => since > until,
+        (Some(Moment::Zxid(since)), Some(Moment::Zxid(until))) => since > until,
+        _ => false,
+    };
+    if is_reversed {
+        return Err(Kind::Usage.because("--since is later than --until"));
+    }
     let (subtree, wanted) = (args.subtree || args.path.is_none(), args.last as usize);
     let mut filter =
         Query { path, is_subtree: subtree, session: args.session, since, until, before: None, limit: wanted.min(PAGE) };

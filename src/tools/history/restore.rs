@@ -133,8 +133,13 @@ impl<'a> Target<'a> {
     /// A parent that is made up would have to be open to all.
     fn check_parents(&self, then: Subtree<'_>, now: &Living) -> Outcome {
         for parent in now.missing_parents.iter().filter(|_| !then.znodes.is_empty()) {
-            let is_ours = within(&self.shell.options.server_path("/"), parent).is_some();
-            if !is_ours || !then.znodes.iter().any(|it| it.path == *parent) {
+            if within(&self.shell.options.server_path("/"), parent).is_none() {
+                return Err(Kind::NoNode.because(format!(
+                    "the parent {parent} is gone, and lies above the path in --server; leave that out, and name {}; nothing was changed",
+                    self.path
+                )));
+            }
+            if !then.znodes.iter().any(|it| it.path == *parent) {
                 return Err(Kind::NoNode.because(format!(
                     "the parent {parent} is gone, and you may not read what it was; create it first; nothing was changed"
                 )));
