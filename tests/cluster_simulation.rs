@@ -75,6 +75,7 @@ fn rare_seeds_keep_every_promise() {
         (900_482, "the operator ends a session that has just ended"),
         (901_898, "a follower without a link holds its clients through a hand-over"),
         (902_220, "the same through a planned epoch"),
+        (903_692, "a clock goes back within a gap of the history"),
     ];
     for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {

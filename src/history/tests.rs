@@ -250,6 +250,18 @@ fn a_time_that_occurred_twice_means_the_later_one_and_says_so() {
 }
 
 #[test]
+fn a_time_that_damage_may_hide_a_second_time_says_so() {
+    let mut server = Server::counting();
+    server.time = 4_000;
+    (0..3).for_each(|_| _ = server.set("/a"));
+    let (file, at) = server.batch_of(31);
+    file[at + 110] ^= 1;
+    let past = |at| server.source().past("/a", at, None, None).unwrap();
+    assert_eq!((past(time(5_000)).zxid, past(zxid(5)).known.caveats.len()), (Zxid(5), 0));
+    assert!(past(time(5_000)).known.caveats[0].ends_with("this time may have occurred again."));
+}
+
+#[test]
 fn the_beginning_of_a_later_epoch_means_the_newest_state_and_says_so() {
     let server = Server::counting();
     let past = |at| server.source().past("/a", zxid(at), None, None).unwrap();

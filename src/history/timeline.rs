@@ -267,19 +267,24 @@ impl<'a> Timeline<'a> {
     }
 
     /// The last transaction after `after` that has this time or an earlier one. With it comes a sentence if an earlier
-    /// transaction has a later time.
+    /// transaction has a later time, or if later ones cannot be read.
     pub fn at_time(&self, time: WallMs, after: Zxid) -> Result<(Option<Point>, Option<String>), Error> {
+        let mut doubt = None;
         for at in self.covering(after, self.source.through).rev() {
             let found = self.last_at(at, time)?.filter(|(zxid, _)| *zxid > after);
             let last = found.map_or(after, |(zxid, _)| zxid);
-            if let Some(gap) = self.gaps(at)?.into_iter().find(|gap| gap.after <= last && last < gap.through) {
-                return Err(Error::Damaged(gap));
+            for gap in self.gaps(at)?.into_iter().filter(|gap| last < gap.through) {
+                if gap.after <= last {
+                    return Err(Error::Damaged(gap));
+                }
+                doubt = Some(format!("The {gap}. If a clock went back there, this time may have occurred again."));
             }
             if found.is_some() {
-                return Ok((found, self.jump_before(at, last, time)?));
+                let doubts = self.jump_before(at, last, time)?.into_iter().chain(doubt);
+                return Ok((found, doubts.reduce(|one, other| format!("{one} {other}"))));
             }
         }
-        Ok((None, None))
+        Ok((None, doubt))
     }
 
     fn jump_before(&self, at: usize, zxid: Zxid, time: WallMs) -> Result<Option<String>, Error> {

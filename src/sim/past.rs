@@ -190,7 +190,11 @@ impl Examiner<'_> {
         };
         // Servers write there without a transaction.
         past.znodes.retain(|znode| !undo::is_system(&znode.path));
-        let zxid = resolve(steps, at).max(past.known.from.map_or(0, |from| from.0.0));
+        // An answer that warns of a gap may be of an earlier time at which the clocks passed this moment.
+        let has_gap = self.may_be_damaged && past.known.caveats.iter().any(|it| it.contains("may have occurred again"));
+        let next = steps.iter().position(|step| step.header.zxid > past.zxid).filter(|_| has_gap);
+        let zxid =
+            resolve(next.map_or(steps, |next| &steps[..=next]), at).max(past.known.from.map_or(0, |from| from.0.0));
         let due = self.subtree(top, zxid, depth);
         if past.zxid != Zxid(zxid) || past.znodes != due {
             return Ok(Err(format!("{past:?}, due at {zxid:#x} was {due:?}")));
