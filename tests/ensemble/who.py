@@ -103,7 +103,7 @@ def write_everywhere(members):
                              (f"super:{PASSWORD}", ["proven super", f"claimed {user}"])]:
             if login:
                 log_in(client, login)
-            writes.append((client.set("/", b"").mzxid, member, [address, *users]))
+            writes.append((client.set(f"/who-{client.session:x}", b"").mzxid, member, [address, *users]))
     client.close()
     return client.session, writes
 
@@ -233,7 +233,9 @@ def ours():
 
 
 def beside_apache():
-    with prepare(Cluster(["ringkeeper", "ringkeeper", "apache39"], tick=CALM_TICK, settings=SUPER_USER)) as cluster:
+    # On a busy machine an elected Apache listens late, and then waits for initLimit.
+    patient = "leaderConnectDelayDuringRetryMs=1000\n"
+    with prepare(Cluster(["ringkeeper", "ringkeeper", "apache39"], tick=CALM_TICK, settings=SUPER_USER + patient)) as cluster:
         first, second, apache = cluster.members
         cluster.lead("ringkeeper")
         session, writes = write_everywhere(cluster.members)
