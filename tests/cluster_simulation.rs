@@ -76,6 +76,7 @@ fn rare_seeds_keep_every_promise() {
         (901_898, "a follower without a link holds its clients through a hand-over"),
         (902_220, "the same through a planned epoch"),
         (903_692, "a clock goes back within a gap of the history"),
+        (905_547, "the next leader grants a longer timeout than one that is cut off knows"),
     ];
     for (seed, what) in cases {
         if let Err(violation) = run(seed, None) {

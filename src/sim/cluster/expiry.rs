@@ -10,6 +10,8 @@ use super::member::DRIFT_PER_MILLE;
 pub struct Heard {
     /// The last member that received a request of the client itself.
     pub by_server: Option<(usize, u64)>,
+    /// `timeout_ms` at that request.
+    requested_with_ms: i32,
     /// When each leader last received a touch, directly or from a learner. A deposed leader may not know yet that it
     /// is, and has only the earlier touches.
     by_leader: BTreeMap<usize, u64>,
@@ -43,7 +45,8 @@ impl ExpiryChecker {
     }
 
     pub fn on_server(&mut self, session: i64, member: usize, now: u64) {
-        self.sessions.entry(session).or_default().by_server = Some((member, now));
+        let touch = self.sessions.entry(session).or_default();
+        (touch.by_server, touch.requested_with_ms) = (Some((member, now)), touch.timeout_ms);
     }
 
     /// A touch of the session reaches a member, which may be the leader.
@@ -107,6 +110,8 @@ impl ExpiryChecker {
         let hello = touch.hellos.get(&leader).filter(|(at, _)| *at > since && is_known_best(*at));
         let known_ms = match told {
             Some((_, told_ms)) => touch.timeout_ms.min(*told_ms),
+            // A leader that is cut off does not learn of a longer timeout that its successor grants.
+            None if is_own && hello.is_none() => touch.timeout_ms.min(touch.requested_with_ms),
             None if is_own => touch.timeout_ms,
             None => touch.timeout_ms.min(touch.opened_ms),
         };
@@ -150,6 +155,19 @@ mod tests {
         checker.fault_until(950_000);
         checker.fault_until(800_000);
         assert!(checker.check_expiry(7, 1, 0, 1_200_000).is_ok(), "word of it may not have got through");
+    }
+
+    #[test]
+    fn a_leader_that_is_cut_off_keeps_the_timeout_of_its_own_connection() {
+        let mut checker = ExpiryChecker::default();
+        checker.on_timeout_granted(7, 400);
+        checker.on_server(7, 0, 100_000);
+        checker.on_timeout_asked(7, 2000);
+        checker.on_timeout_granted(7, 2000);
+        assert!(checker.check_expiry(7, 0, 0, 450_000).is_err());
+        assert!(checker.check_expiry(7, 0, 0, 500_000).is_ok());
+        checker.on_hello(7, 0, 2000, 200_000);
+        assert!(checker.check_expiry(7, 0, 0, 700_000).is_err(), "it has granted the longer one itself");
     }
 
     #[test]
