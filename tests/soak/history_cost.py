@@ -87,6 +87,18 @@ def query(options: argparse.Namespace) -> None:
         print(f"the whole command for the {own} changes of one path: {spread(seconds, '.3f')} s")
 
 
+def stolen_seconds() -> float:
+    """How long the host of a virtual machine has withheld its CPUs. That can decide a p99."""
+    return int(Path("/proc/stat").read_text().split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def timed(server: servers.Server, load: str, name: str) -> dict[str, float]:
+    stolen = stolen_seconds()
+    found = bench(server, f"{load} --root /{name}")["all"]
+    print(f"{name}: p99 {found['p99_us']:.0f} us, {stolen_seconds() - stolen:.1f} s of CPU stolen", flush=True)
+    return found
+
+
 def backup(options: argparse.Namespace) -> None:
     # The load spins, so it has a CPU of its own. Beside it the command would starve, and the backup would cost nothing.
     serving_cpu, loading_cpu, *_ = sorted(os.sched_getaffinity(0))
@@ -106,10 +118,10 @@ def backup(options: argparse.Namespace) -> None:
         load = f"-c 16 --rate 10000 --warmup 200ms --duration {seconds * 1000:.0f}ms"
         calm, busy, took = [], [], []
         for number in range(options.rounds):
-            calm.append(bench(server, f"{load} --root /calm{number}")["all"])
+            calm.append(timed(server, load, f"calm{number}"))
             began = time.monotonic()
             with subprocess.Popen(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as saving:
-                busy.append(bench(server, f"{load} --root /saving{number}")["all"])
+                busy.append(timed(server, load, f"saving{number}"))
                 told = saving.communicate()[1]
             assert saving.returncode == 0, told
             took.append(time.monotonic() - began)
