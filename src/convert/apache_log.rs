@@ -116,7 +116,7 @@ fn record(bytes: &[u8], at: usize) -> Option<(&[u8], usize)> {
         return None;
     }
     let payload = &rest[..length];
-    (u64::from(adler2::adler32_slice(payload)) == checksum).then_some((payload, at + RECORD_HEADER_BYTES + length + 1))
+    (u64::from(simd_adler32::adler32(&payload)) == checksum).then_some((payload, at + RECORD_HEADER_BYTES + length + 1))
 }
 
 /// Checks the rest of a file, when there is no good record at `at`. It may be the zeros that Apache fills its files up

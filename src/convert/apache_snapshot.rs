@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 
-use adler2::Adler32;
 use ringkeeper_state::snapshot::{Frozen, SnapshotError, StreamReader, stream};
 use ringkeeper_state::tree::{SnapshotNode, Tree, TreeRules};
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::txn::DIGEST_VERSION;
+use simd_adler32::Adler32;
 
 use super::{ConvertError, Progress, compression};
 
@@ -120,7 +120,7 @@ fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progre
             Err(error) => return Err(fault(error)),
         };
         let used = end.unwrap_or(bytes.len());
-        input.adler.write_slice(&bytes[..used]);
+        input.adler.write(&bytes[..used]);
         input.source.consume(used);
         input.offset += used as u64;
         if end.is_some() {
@@ -145,7 +145,7 @@ fn read_trailers<R: Read>(input: &mut Input<R>) -> Result<Trailers, ReadError> {
     const SEAL: usize = 13;
     let mut rest = Vec::new();
     (&mut input.source).take(4096).read_to_end(&mut rest)?;
-    let mut tail = Input { source: BufReader::new(&rest[..]), adler: input.adler, offset: input.offset };
+    let mut tail = Input { source: BufReader::new(&rest[..]), adler: input.adler.clone(), offset: input.offset };
     let digest = match rest.len() {
         0 => return Ok((None, None)),
         len if len == 8 + SEAL => None,
@@ -186,7 +186,7 @@ struct Input<R: Read> {
 impl<R: Read> Input<R> {
     fn fill(&mut self, buffer: &mut [u8]) -> Result<(), ReadError> {
         self.source.read_exact(buffer)?;
-        self.adler.write_slice(buffer);
+        self.adler.write(buffer);
         self.offset += buffer.len() as u64;
         Ok(())
     }
@@ -230,7 +230,7 @@ impl<R: Read> Input<R> {
 
     /// Reads a seal: the checksum of all bytes before it, and "/".
     fn seal(&mut self) -> Result<(), ReadError> {
-        let computed = i64::from(self.adler.checksum());
+        let computed = i64::from(self.adler.finish());
         let stored = self.i64()?;
         if stored != computed {
             return bad(format!("the checksum is {computed:x}, the file says {stored:x}"));
@@ -338,7 +338,7 @@ impl Output<'_> {
     }
 
     fn flush(&mut self) -> Result<(), ConvertError> {
-        self.adler.write_slice(&self.buffer);
+        self.adler.write(&self.buffer);
         (self.write)(&self.buffer)?;
         self.buffer.clear();
         Ok(())
@@ -347,7 +347,7 @@ impl Output<'_> {
     fn seal(&mut self) -> Result<(), ConvertError> {
         self.flush()?;
         let w = &mut Writer(&mut self.buffer);
-        w.i64(i64::from(self.adler.checksum()));
+        w.i64(i64::from(self.adler.finish()));
         w.string("/");
         Ok(())
     }
@@ -368,7 +368,7 @@ mod tests {
         };
         let mut adler = Adler32::new();
         write(tree, sessions, &mut Progress::new(&mut silent), &mut |bytes| {
-            adler.write_slice(bytes);
+            adler.write(bytes);
             take(bytes)
         })
         .unwrap();
@@ -387,6 +387,23 @@ mod tests {
         let file = snapshot_of(&Tree::new(TreeRules::default()), &BTreeMap::new());
         assert_eq!(file.len(), 411 + 13 + 20 + 13 + 8 + 13);
         assert_eq!(file[411..419], 0xb8a2_3b49_i64.to_be_bytes());
+    }
+
+    /// Bytes of 0xff make the largest sums, and a sum that overflows would end the server.
+    #[test]
+    fn a_seal_agrees_with_another_adler_wherever_the_pieces_end() {
+        for length in (0..70).chain(5500..5600).chain([PIECE_BYTES, (1 << 20) + 31]) {
+            let mut file = Vec::new();
+            let mut take = |bytes: &[u8]| file.write_all(bytes).map_err(crate::refused);
+            let mut out = Output::begin(&mut take);
+            for _ in 0..3 {
+                out.buffer.extend(vec![0xff; length]);
+                out.flush().unwrap();
+            }
+            out.seal().and_then(|()| out.flush()).unwrap();
+            let (sealed, seal) = file.split_at(file.len() - 13);
+            assert_eq!(seal[..8], i64::from(adler2::adler32_slice(sealed)).to_be_bytes(), "pieces of {length}");
+        }
     }
 
     #[test]

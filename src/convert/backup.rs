@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
-use adler2::Adler32;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{SessionId, Zxid};
+use simd_adler32::Adler32;
 
 use super::apache_snapshot::{FIELD_BYTES_MAX, MAGIC, read_from};
 use super::{ConvertError, Progress, compression, io_error, tree_rules};
@@ -44,8 +44,8 @@ pub fn check(source: impl Read) -> io::Result<Zxid> {
     let mut end = End { adler: Adler32::new(), bytes: magic.to_vec() };
     io::copy(&mut source, &mut end)?;
     let (zxid, seal) = end.bytes.split_first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;
-    end.adler.write_slice(zxid);
-    match seal.strip_prefix(&i64::from(end.adler.checksum()).to_be_bytes()) {
+    end.adler.write(zxid);
+    match seal.strip_prefix(&i64::from(end.adler.finish()).to_be_bytes()) {
         Some(b"\0\0\0\x01/") => Ok(Zxid(i64::from_be_bytes(*zxid))),
         _ => Err(bad("the checksum is wrong")),
     }
@@ -64,7 +64,7 @@ impl Write for End {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
         self.bytes.extend_from_slice(more);
         let passed = self.bytes.len().saturating_sub(END_BYTES);
-        self.adler.write_slice(self.bytes.drain(..passed).as_slice());
+        self.adler.write(self.bytes.drain(..passed).as_slice());
         Ok(more.len())
     }
 
