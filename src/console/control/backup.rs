@@ -119,8 +119,12 @@ impl IntoResponse for SnapshotBody {
             let mut permit = permit;
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
             let sent = encode(state, |piece| {
-                std::thread::sleep(pace.delay(piece.len(), Instant::now()));
-                pieces.blocking_send(Ok(Bytes::copy_from_slice(piece))).map_err(gone)
+                let piece = Bytes::copy_from_slice(piece);
+                pace.wait(piece.len(), Instant::now(), |time| {
+                    std::thread::sleep(time);
+                    Instant::now()
+                });
+                pieces.blocking_send(Ok(piece)).map_err(gone)
             });
             permit.has_succeeded = sent.is_ok();
         });

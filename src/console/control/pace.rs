@@ -1,10 +1,10 @@
-//! Spreads the pieces of a long answer evenly over time.
+//! Spreads the pieces of a long answer evenly over time, and lets clients go first when the CPU is short.
 
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-/// How much lost time is made up for. That covers a sleep that ends late; after a longer stall there is no burst.
-const SLACK: Duration = Duration::from_millis(1);
+/// How late a sleep may end on a CPU that is free. Only so much lost time is made up for, so there is no burst.
+const SLACK: Duration = Duration::from_micros(300);
 
 pub(super) struct Pace {
     bytes_per_second: Option<NonZeroU64>,
@@ -17,12 +17,17 @@ impl Pace {
         Pace { bytes_per_second, next: None }
     }
 
-    /// How long a piece waits that is ready `now`.
-    pub fn delay(&mut self, bytes: usize, now: Instant) -> Duration {
-        let Some(rate) = self.bytes_per_second else { return Duration::ZERO };
-        let due = self.next.unwrap_or(now).max(now.checked_sub(SLACK).unwrap_or(now));
-        self.next = Some(due + Duration::from_secs_f64(bytes as f64 / rate.get() as f64));
-        due.saturating_duration_since(now)
+    /// Waits for the turn of a piece that is ready `now`. `sleep` returns the time at its end.
+    pub fn wait(&mut self, bytes: usize, now: Instant, mut sleep: impl FnMut(Duration) -> Instant) {
+        let Some(rate) = self.bytes_per_second else { return };
+        let turn = Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+        let mut due = self.next.unwrap_or(now).max(now.checked_sub(SLACK).unwrap_or(now));
+        if due > now && sleep(due - now) > due + SLACK {
+            // The CPU was busy or withheld, so requests have queued up. They get only one turn, so that the answer
+            // ends under any load.
+            due = sleep(turn);
+        }
+        self.next = Some(due + turn);
     }
 }
 
@@ -30,16 +35,40 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The delays of pieces of 10 ms that are ready at these times.
-    fn delays_ms(rate: u64, ready_ms: &[u64]) -> Vec<u128> {
+    /// When pieces of 1000 bytes go. For each: the time until it is ready, and how late its sleeps end. All in µs.
+    fn sent(rate: u64, pieces: &[(u64, u64)]) -> Vec<u128> {
         let (mut pace, began) = (Pace::new(NonZeroU64::new(rate)), Instant::now());
-        ready_ms.iter().map(|ms| pace.delay(10, began + Duration::from_millis(*ms)).as_millis()).collect()
+        let mut now = began;
+        let send = |&(work, late): &(u64, u64)| {
+            now += Duration::from_micros(work);
+            pace.wait(1000, now, |time| {
+                now += time + Duration::from_micros(late);
+                now
+            });
+            (now - began).as_micros()
+        };
+        pieces.iter().map(send).collect()
     }
 
     #[test]
     fn the_time_of_encoding_counts_and_a_stall_earns_no_burst() {
-        assert_eq!(delays_ms(1000, &[0, 3, 14, 31, 32]), [0, 7, 6, 0, 8]);
-        assert_eq!(delays_ms(1000, &[0, 5000, 5000, 5009]), [0, 0, 9, 10]);
-        assert_eq!(delays_ms(0, &[0, 0, 0]), [0, 0, 0]);
+        assert_eq!(sent(1_000_000, &[(0, 0), (300, 0), (400, 80), (1100, 0), (100, 0)]), [0, 1000, 2080, 3180, 4000]);
+        assert_eq!(sent(1_000_000, &[(0, 0), (50_000, 0), (0, 0), (0, 0)]), [0, 50_000, 50_700, 51_700]);
+        assert_eq!(sent(0, &[(0, 5000); 3]), [0, 0, 0]);
+    }
+
+    #[test]
+    fn a_piece_that_is_woken_late_leaves_one_turn_to_the_clients() {
+        assert_eq!(sent(1_000_000, &[(0, 0), (0, 400), (0, 0), (0, 0)]), [0, 2800, 3800, 4800]);
+    }
+
+    #[test]
+    fn pieces_keep_going_on_a_cpu_that_is_always_busy() {
+        assert_eq!(sent(1_000_000, &[(0, 3000); 4]), [0, 8000, 16_000, 24_000]);
+    }
+
+    #[test]
+    fn a_slow_reader_is_not_made_slower() {
+        assert_eq!(sent(1_000_000, &[(2000, 3000); 3]), [2000, 4000, 6000]);
     }
 }
