@@ -9,8 +9,14 @@ use ringkeeper_client::{Client, Options, http};
 const PATIENCE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(50);
 
-pub fn ports(list: &str) -> impl Iterator<Item = &str> {
+fn ports(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|port| !port.is_empty())
+}
+
+/// Errors: the list is empty.
+pub fn parse(list: &str) -> Result<Vec<&str>, String> {
+    let ports: Vec<_> = ports(list).collect();
+    if ports.is_empty() { Err("--admin names no admin port".to_owned()) } else { Ok(ports) }
 }
 
 /// For asking who somebody is: without the password, and without a long wait.

@@ -12,6 +12,9 @@ use ringkeeper_wire::base::{PeerAddress, WallMs, Zxid};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::code;
+use crate::admin_list;
+
 /// How long a learner may take to get what the newest member had.
 const LAG_MAX: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(100);
@@ -149,13 +152,10 @@ impl Members {
         let options = args.connect.options()?;
         let usual = |server: &PeerAddress| PeerAddress { port: http::ADMIN_PORT, ..server.clone() }.to_string();
         let mut given: Vec<String> = match &args.admin {
-            Some(list) => crate::admin_list::ports(list).map(str::to_owned).collect(),
+            Some(list) => admin_list::parse(list).map_err(code("RK7013"))?.into_iter().map(str::to_owned).collect(),
             None => options.servers.iter().map(usual).collect(),
         };
         given.dedup();
-        if given.is_empty() {
-            return Err("--admin names no admin port [RK7013]".to_owned());
-        }
         let (patience, is_guess) = (Duration::from_secs(args.timeout), args.admin.is_none());
         Ok(Members { options, patience, given, is_guess, named: BTreeMap::new(), ensemble: None })
     }

@@ -21,8 +21,7 @@ pub struct AdminAddress {
 
 impl AdminAddress {
     pub fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
-        let ports: Vec<_> = admin_list::ports(list).map(AdminAddress::parse).collect::<Result<_, _>>()?;
-        if ports.is_empty() { Err("--admin names no admin port".to_owned()) } else { Ok(ports) }
+        admin_list::parse(list)?.into_iter().map(AdminAddress::parse).collect()
     }
 
     fn parse(text: &str) -> Result<AdminAddress, String> {
