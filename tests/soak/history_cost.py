@@ -115,7 +115,7 @@ def backup(options: argparse.Namespace) -> None:
         subprocess.run(save, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, check=True)
         # The load is measured for as long as a backup takes without it, so it never outlasts one.
         seconds = time.monotonic() - began
-        load = f"-c 16 --rate 10000 --warmup 200ms --duration {seconds * 1000:.0f}ms"
+        load = f"-c 16 --rate {options.rate} --warmup 200ms --duration {seconds * 1000:.0f}ms"
         calm, busy, took = [], [], []
         for number in range(options.rounds):
             calm.append(timed(server, load, f"calm{number}"))
@@ -129,7 +129,7 @@ def backup(options: argparse.Namespace) -> None:
         for name in "p50", "p90", "p99":
             before, during = ([it[f"{name}_us"] for it in rounds] for rounds in (calm, busy))
             ratios = [one / other for one, other in zip(during, before, strict=True)]
-            print(f"{name} of 10:1 at 10,000 a second: {spread(before, '.0f')} us; during a backup {spread(during, '.0f')} us; "
+            print(f"{name} of 10:1 at {options.rate:,} a second: {spread(before, '.0f')} us; during a backup {spread(during, '.0f')} us; "
                   f"to just before {spread(ratios, '.2f')}")
 
 
@@ -139,6 +139,7 @@ def main() -> None:
     parser.add_argument("what", choices=parts)
     parser.add_argument("--millions", type=float)
     parser.add_argument("--rounds", type=int, default=10)
+    parser.add_argument("--rate", type=int, default=10000, help="requests a second beside a backup")
     options = parser.parse_args()
     servers.exit_on_signal()
     parts[options.what](options)
