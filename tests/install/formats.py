@@ -5,6 +5,7 @@
     tests/install/formats.py record [NAME]    keeps those that $RINGKEEPER_BIN writes, by default under this version's name
 
 An archive has the four directories of directories.py. 0.1.0.tar.xz has one, of a member that was killed.
+Those in releases/backups/ have the files of backups.py.
 """
 
 import json
@@ -16,6 +17,7 @@ from common import HERE, VERSION, expect, judge, run, scratch, servers
 if __name__ == "__main__":
     servers.use_venv()
 
+import backups  # noqa: E402
 import directories  # noqa: E402
 from clients import connected  # noqa: E402
 
@@ -47,12 +49,21 @@ def starts(file):
 
 
 def checks():
-    for file in sorted({*KEPT.iterdir(), KEPT / f"{VERSION}.tar.xz"}):
+    for file in sorted({*KEPT.glob("*.tar.xz"), KEPT / f"{VERSION}.tar.xz"}):
         name = file.name.removesuffix(".tar.xz")
         if name == "0.1.0":
             yield f"the data of {name} start", partial(starts, file)
         else:
             yield from ((f"the data of {name} start, {kind}", partial(directories.opens_whole, file, kind)) for kind in directories.KINDS)
+    for file in sorted({*KEPT.glob("backups/*"), KEPT / f"backups/{VERSION}.tar.xz"}):
+        name = file.name.removesuffix(".tar.xz")
+        yield from ((f"the backup of {name} is restored, {kind}", partial(backups.restores_whole, file, kind)) for kind in ("file", "followed"))
+        yield f"the profile of {name} is read", partial(backups.profile_is_read, file)
+
+
+def record(name):
+    directories.record(KEPT / f"{name}.tar.xz")
+    backups.record(KEPT / f"backups/{name}.tar.xz")
 
 
 if __name__ == "__main__":
@@ -60,8 +71,8 @@ if __name__ == "__main__":
         case []:
             judge("formats", checks())
         case ["record"]:
-            directories.record(KEPT / f"{VERSION}.tar.xz")
+            record(VERSION)
         case ["record", name]:
-            directories.record(KEPT / f"{name}.tar.xz")
+            record(name)
         case _:
             sys.exit(__doc__)

@@ -59,7 +59,7 @@ fn every_route_answers() {
 
 #[test]
 fn every_word_is_answered() {
-    let server = ready(Server::start("interface-words", SETTINGS));
+    let server = ready(Server::start("interface-words", &format!("{SETTINGS},csnp,rqld,ydld")));
     // `hash` has nothing to say before the 128th transaction.
     let script = server.directory.join("script");
     fs::write(&script, "touch /a\n".repeat(130)).unwrap();

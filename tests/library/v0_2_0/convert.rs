@@ -1,0 +1,42 @@
+//! Of `ringkeeper::convert`. Written by generate.py; never edit it.
+
+use crate::exact::*;
+
+use ringkeeper::convert as _;
+use ringkeeper::convert::ConvertError as _;
+const _: () = { fn f(it: &ringkeeper::convert::ConvertError) { if let ringkeeper::convert::ConvertError::Io { path: a0, error: a1, .. } = it { let _: Is<std::path::PathBuf> = of(a0); let _: Is<std::io::Error> = of(a1); } } };
+const _: () = { fn f(it: &ringkeeper::convert::ConvertError) { if let ringkeeper::convert::ConvertError::Bad { path: a0, offset: a1, what: a2, .. } = it { let _: Is<std::path::PathBuf> = of(a0); let _: Is<u64> = of(a1); let _: Is<String> = of(a2); } } };
+const _: () = { fn f(it: &ringkeeper::convert::ConvertError) { if let ringkeeper::convert::ConvertError::Refused(a0) = it { let _: Is<String> = of(a0); } } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::convert::ConvertError) -> Is<&'static str> { call1(a0, <ringkeeper::convert::ConvertError>::code) } };
+const _: () = { fn f(it: Is<ringkeeper::convert::ConvertError>) -> Is<impl ?Sized + Send + Sync + Unpin + std::error::Error + std::fmt::Debug + std::fmt::Display> { it } };
+use ringkeeper::convert::Holdings as _;
+const _: () = { fn f(it: ringkeeper::convert::Holdings) { let _: Is<bool> = of(&raw const it.apache); } };
+const _: () = { fn f(it: ringkeeper::convert::Holdings) { let _: Is<bool> = of(&raw const it.ours); } };
+const _: () = { fn f(a0: &std::path::Path, a1: &std::path::Path) -> Is<std::result::Result<ringkeeper::convert::Holdings, ringkeeper::convert::ConvertError>> { call2(a0, a1, <ringkeeper::convert::Holdings>::of) } };
+const _: () = { fn f(it: Is<ringkeeper::convert::Holdings>) -> Is<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::convert::ImportOptions as _;
+const _: () = { fn f(it: ringkeeper::convert::ImportOptions) { let _: Is<ringkeeper::tree::OwnerRules> = of(&raw const it.rules); } };
+const _: () = { fn f(it: ringkeeper::convert::ImportOptions) { let _: Is<bool> = of(&raw const it.ignore_digest); } };
+const _: () = { fn f(it: ringkeeper::convert::ImportOptions) { let _: Is<bool> = of(&raw const it.trust_empty); } };
+const _: () = { fn f(it: Is<ringkeeper::convert::ImportOptions>) -> Is<impl ?Sized + Clone + Copy + Default + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::convert::Report as _;
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<std::path::PathBuf> = of(&raw const it.source_snapshot); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<ringkeeper::base::Zxid> = of(&raw const it.snapshot_zxid); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<u64> = of(&raw const it.replayed); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<ringkeeper::base::Zxid> = of(&raw const it.last_zxid); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<usize> = of(&raw const it.znodes); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<usize> = of(&raw const it.sessions); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<i64> = of(&raw const it.digest); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<std::path::PathBuf> = of(&raw const it.written); } };
+const _: () = { fn f(it: ringkeeper::convert::Report) { let _: Is<Vec<String>> = of(&raw const it.notes); } };
+const _: () = { fn f(it: Is<ringkeeper::convert::Report>) -> Is<impl ?Sized + Clone + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::fmt::Display + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::convert::export as _;
+const _: () = { fn f(a0: &std::path::Path, a1: &dyn ringkeeper::replica::BootMedia, a2: &std::path::Path, a3: &mut dyn FnMut(&str)) -> Is<std::result::Result<ringkeeper::convert::Report, ringkeeper::convert::ConvertError>> { call4(a0, a1, a2, a3, ringkeeper::convert::export) } };
+use ringkeeper::convert::import as _;
+const _: () = { fn f(a0: &std::path::Path, a1: Option<&std::path::Path>, a2: &std::path::Path, a3: Option<&std::path::Path>, a4: &ringkeeper::convert::ImportOptions, a5: &mut dyn FnMut(&str)) -> Is<std::result::Result<ringkeeper::convert::Report, ringkeeper::convert::ConvertError>> { call6(a0, a1, a2, a3, a4, a5, ringkeeper::convert::import) } };
+use ringkeeper::convert::read_backup as _;
+const _: () = { fn f(a0: impl std::io::Read, a1: ringkeeper::tree::OwnerRules, a2: usize, a3: &mut dyn FnMut(&str)) -> Is<std::result::Result<(ringkeeper::tree::Tree, ringkeeper::base::Zxid), ringkeeper::convert::ConvertError>> { call4(a0, a1, a2, a3, ringkeeper::convert::read_backup) } };
+use ringkeeper::convert::take_over as _;
+const _: () = { fn f(a0: &std::path::Path, a1: &std::path::Path, a2: &mut dyn FnMut(&str)) -> Is<std::result::Result<Option<ringkeeper::convert::Report>, ringkeeper::convert::ConvertError>> { call3(a0, a1, a2, ringkeeper::convert::take_over) } };
+use ringkeeper::convert::write_backup as _;
+const _: () = { fn f(a0: ringkeeper::snapshot::Frozen, a1: &mut dyn FnMut(&[u8]) -> std::result::Result<(), ringkeeper::convert::ConvertError>) -> Is<std::result::Result<(), ringkeeper::convert::ConvertError>> { call2(a0, a1, ringkeeper::convert::write_backup) } };

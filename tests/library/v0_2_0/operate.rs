@@ -1,0 +1,40 @@
+//! Of `ringkeeper::operate`. Written by generate.py; never edit it.
+
+use crate::exact::*;
+
+use ringkeeper::operate as _;
+use ringkeeper::operate::HandoverArgs as _;
+const _: () = { fn f(it: Is<ringkeeper::operate::HandoverArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug> { it } };
+use ringkeeper::operate::InspectArgs as _;
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<std::path::PathBuf> = of(&raw const it.path); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<Option<std::path::PathBuf>> = of(&raw const it.data_log_dir); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<Option<usize>> = of(&raw const it.last); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<bool> = of(&raw const it.transactions); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<Option<String>> = of(&raw const it.znodes); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<bool> = of(&raw const it.values); } };
+const _: () = { fn f(it: ringkeeper::operate::InspectArgs) { let _: Is<bool> = of(&raw const it.json); } };
+const _: () = { fn f(it: Is<ringkeeper::operate::InspectArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::operate::MemberArgs as _;
+const _: () = { fn f(it: Is<ringkeeper::operate::MemberArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug> { it } };
+use ringkeeper::operate::OkToStopArgs as _;
+const _: () = { fn f(it: Is<ringkeeper::operate::OkToStopArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug> { it } };
+use ringkeeper::operate::RecoverArgs as _;
+const _: () = { fn f(it: ringkeeper::operate::RecoverArgs) { let _: Is<std::path::PathBuf> = of(&raw const it.zoo_cfg); } };
+const _: () = { fn f(it: ringkeeper::operate::RecoverArgs) { let _: Is<Vec<std::path::PathBuf>> = of(&raw const it.survivors); } };
+const _: () = { fn f(it: ringkeeper::operate::RecoverArgs) { let _: Is<Vec<i64>> = of(&raw const it.lost); } };
+const _: () = { fn f(it: ringkeeper::operate::RecoverArgs) { let _: Is<Option<String>> = of(&raw const it.confirm); } };
+const _: () = { fn f(it: Is<ringkeeper::operate::RecoverArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::operate::SlowArgs as _;
+const _: () = { fn f(it: Is<ringkeeper::operate::SlowArgs>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + clap::Args + clap::FromArgMatches + std::fmt::Debug> { it } };
+use ringkeeper::operate::handover as _;
+const _: () = { fn f(a0: &ringkeeper::operate::HandoverArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::handover) } };
+use ringkeeper::operate::inspect as _;
+const _: () = { fn f(a0: &ringkeeper::operate::InspectArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::inspect) } };
+use ringkeeper::operate::member as _;
+const _: () = { fn f(a0: &ringkeeper::operate::MemberArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::member) } };
+use ringkeeper::operate::ok_to_stop as _;
+const _: () = { fn f(a0: &ringkeeper::operate::OkToStopArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::ok_to_stop) } };
+use ringkeeper::operate::recover as _;
+const _: () = { fn f(a0: &ringkeeper::operate::RecoverArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::recover) } };
+use ringkeeper::operate::slow as _;
+const _: () = { fn f(a0: &ringkeeper::operate::SlowArgs) -> Is<std::result::Result<(), String>> { call1(a0, ringkeeper::operate::slow) } };

@@ -1,0 +1,41 @@
+//! Of `ringkeeper::watch`. Written by generate.py; never edit it.
+
+use crate::exact::*;
+
+use ringkeeper::watch as _;
+use ringkeeper::watch::Mode as _;
+const _: () = { fn f(it: &ringkeeper::watch::Mode) { if let ringkeeper::watch::Mode::Data = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::Mode) { if let ringkeeper::watch::Mode::Child = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::Mode) { if let ringkeeper::watch::Mode::Persistent = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::Mode) { if let ringkeeper::watch::Mode::Recursive = it { } } };
+const _: () = { fn f(it: Is<ringkeeper::watch::Mode>) -> Is<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::watch::WatchTable as _;
+const _: () = { fn f(a0: ringkeeper::base::HashSecret) -> Is<ringkeeper::watch::WatchTable> { call1(a0, <ringkeeper::watch::WatchTable>::new) } };
+const _: () = { fn f<'this>(a0: &'this mut ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher, a2: &str, a3: ringkeeper::watch::Mode) -> Is<()> { call4(a0, a1, a2, a3, <ringkeeper::watch::WatchTable>::arm) } };
+const _: () = { fn f<'this>(a0: &'this mut ringkeeper::watch::WatchTable, a1: ringkeeper::codec::reply::EventKind, a2: &str, a3: &mut Vec<ringkeeper::watch::Watcher>) -> Is<(usize, usize)> { call4(a0, a1, a2, a3, <ringkeeper::watch::WatchTable>::fire) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher, a2: &str, a3: ringkeeper::watch::WatcherKind) -> Is<bool> { call4(a0, a1, a2, a3, <ringkeeper::watch::WatchTable>::is_armed) } };
+const _: () = { fn f<'this>(a0: &'this mut ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher, a2: &str, a3: ringkeeper::watch::WatcherKind) -> Is<bool> { call4(a0, a1, a2, a3, <ringkeeper::watch::WatchTable>::disarm) } };
+const _: () = { fn f<'this>(a0: &'this mut ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher) -> Is<()> { call2(a0, a1, <ringkeeper::watch::WatchTable>::forget) } };
+const _: () = { fn f<'this>(a0: &'this mut ringkeeper::watch::WatchTable, a1: usize) -> Is<()> { call2(a0, a1, <ringkeeper::watch::WatchTable>::sweep) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<usize> { call1(a0, <ringkeeper::watch::WatchTable>::forgotten_count) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<usize> { call1(a0, <ringkeeper::watch::WatchTable>::bytes) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher) -> Is<usize> { call2(a0, a1, <ringkeeper::watch::WatchTable>::bytes_of) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher) -> Is<usize> { call2(a0, a1, <ringkeeper::watch::WatchTable>::path_count_of) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher, a2: &str) -> Is<bool> { call3(a0, a1, a2, <ringkeeper::watch::WatchTable>::is_watching) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<usize> { call1(a0, <ringkeeper::watch::WatchTable>::watch_count) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<usize> { call1(a0, <ringkeeper::watch::WatchTable>::data_watch_count) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<bool> { call1(a0, <ringkeeper::watch::WatchTable>::is_empty) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable) -> Is<impl Iterator<Item = &'this str>> { call1(a0, <ringkeeper::watch::WatchTable>::data_paths) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: ringkeeper::watch::Watcher) -> Is<impl Iterator<Item = &'this str>> { call2(a0, a1, <ringkeeper::watch::WatchTable>::data_paths_of) } };
+const _: () = { fn f<'this>(a0: &'this ringkeeper::watch::WatchTable, a1: u32, a2: u32, a3: impl FnMut(ringkeeper::watch::Watcher, &str, ringkeeper::watch::Mode)) -> Is<Option<u32>> { call4(a0, a1, a2, a3, <ringkeeper::watch::WatchTable>::scan) } };
+const _: () = { fn f(it: Is<ringkeeper::watch::WatchTable>) -> Is<impl ?Sized + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
+use ringkeeper::watch::Watcher as _;
+const _: () = { fn f(it: Is<ringkeeper::watch::Watcher>) -> Is<u32> { it } };
+use ringkeeper::watch::WatcherKind as _;
+const _: () = { fn f(it: &ringkeeper::watch::WatcherKind) { if let ringkeeper::watch::WatcherKind::Children = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::WatcherKind) { if let ringkeeper::watch::WatcherKind::Data = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::WatcherKind) { if let ringkeeper::watch::WatcherKind::Any = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::WatcherKind) { if let ringkeeper::watch::WatcherKind::Persistent = it { } } };
+const _: () = { fn f(it: &ringkeeper::watch::WatcherKind) { if let ringkeeper::watch::WatcherKind::Recursive = it { } } };
+const _: () = { fn f(a0: i32) -> Is<Option<ringkeeper::watch::WatcherKind>> { call1(a0, <ringkeeper::watch::WatcherKind>::from_i32) } };
+const _: () = { fn f(it: Is<ringkeeper::watch::WatcherKind>) -> Is<impl ?Sized + Clone + Copy + Eq + PartialEq + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
