@@ -4,6 +4,7 @@ use std::fs;
 
 use ringkeeper::config::environment::VARIABLES;
 use ringkeeper::config::keys::{self, Class};
+use ringkeeper_config::environment::confluent_variables;
 
 use crate::support::scratch;
 use crate::{assert_kept, outcome, recorded, ringkeeper};
@@ -62,7 +63,10 @@ fn every_setting_keeps_its_effect_and_its_name_in_jvmflags() {
 
 #[test]
 fn every_variable_of_the_image_sets_its_setting() {
-    let sets = |name: &str, setting: &str| VARIABLES.iter().any(|row| row.0 == setting && row.1.contains(&name));
+    let sets = |name: &str, setting: &str| {
+        VARIABLES.iter().any(|row| row.0 == setting && row.1.contains(&name))
+            || confluent_variables().any(|row| row.0 == name && row.1 == setting)
+    };
     let lacks = recorded("variables").into_iter().filter(|[name, setting]| !sets(name, setting));
     assert_kept(&lacks.map(|row| row.join(" for ")).collect::<Vec<_>>());
 }
