@@ -4,10 +4,9 @@
 #   tests/soak/upgrade.sh [--znodes N] [--seed N]
 #
 # The release is built from git, unless $RINGKEEPER_OLD_BIN names its binary. $RINGKEEPER_BIN names the new one.
-# $RINGKEEPER_RELEASE names the commit of an earlier release, such as 20175c0.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-release=${RINGKEEPER_RELEASE:-82e9a5e3}
+release=20175c0
 if [ -z "${RINGKEEPER_OLD_BIN:-}" ]; then
     old=$PWD/target/release-$release
     mkdir -p "$old"
@@ -20,6 +19,5 @@ if [ -z "${RINGKEEPER_BIN:-}" ]; then
     RINGKEEPER_BIN=$PWD/target/release/ringkeeper
 fi
 export RINGKEEPER_OLD_BIN RINGKEEPER_BIN
-# Only 0.1 cannot read packed segments.
-if [[ $("$RINGKEEPER_OLD_BIN" --version) == *" 0.1."* ]]; then tests/crash/packing.py; fi
+tests/crash/packing.py
 exec tests/soak/upgrade.py "$RINGKEEPER_OLD_BIN" "$RINGKEEPER_BIN" "$@"
