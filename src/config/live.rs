@@ -131,6 +131,11 @@ impl Config {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
     }
 
+    #[doc(hidden)]
+    pub fn withheld_keeper_flags(&self) -> ringkeeper_machines::admin::KeeperFlags {
+        ringkeeper_machines::admin::KeeperFlags::parse(self.value("ringkeeper.withholdKeeperFlags")).unwrap_or_default()
+    }
+
     /// `None`: no limit.
     #[doc(hidden)]
     pub fn backup_bytes_per_second(&self) -> Option<NonZeroU64> {

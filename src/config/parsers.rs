@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use ringkeeper_machines::admin::KeeperFlags;
 use ringkeeper_machines::admin::Whitelist;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
@@ -75,6 +76,13 @@ fn directory(draft: &mut Draft, setting: &Setting) -> Result<PathBuf, ConfigErro
         draft.warn(&setting.place, text);
     }
     Ok(path)
+}
+
+pub(super) fn keeper_flags(_: &mut Draft, setting: &Setting) -> ConfigResult {
+    KeeperFlags::parse(&setting.value).map(drop).ok_or_else(|| {
+        let names = Vec::from_iter(KeeperFlags::default().each().map(|(name, _)| name)).join(", ");
+        setting.wrong("is not a list of Keeper's feature flags", format!("write all, or some of {names}"))
+    })
 }
 
 pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigResult {

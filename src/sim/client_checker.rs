@@ -103,7 +103,7 @@ pub struct ClientChecker {
 
 /// Whether the answer may take several turns.
 fn is_list(op: &Op) -> bool {
-    matches!(op, Op::GetChildren { .. } | Op::GetEphemerals { .. })
+    matches!(op, Op::GetChildren { .. } | Op::GetEphemerals { .. } | Op::MultiRead(_))
 }
 
 impl ClientChecker {

@@ -47,8 +47,8 @@ const ABUSES: [Abuse; 6] =
 /// The number of children of /wide. A list of them has the price of a fifth of a visit.
 const CHILDREN: usize = 2_000;
 
-/// The price of the most expensive request here: a multiRead that is stopped at its limit.
-const COSTLIEST_NANOS: u64 = limits::MULTI_READ_NANOS + 2_000_000;
+/// The price of the most expensive request here: a setWatches, whose bytes are charged with its first slice.
+const COSTLIEST_NANOS: u64 = 2_000_000;
 
 const NOW: Now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
 

@@ -50,9 +50,9 @@ fn keepers(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Res
     let op = match (code, op) {
         (502, Op::Create { flags: 2 | 3, .. }) => return Err(BAD_ARGUMENTS),
         (503 | 505, Op::Delete { path, .. }) if !valid(path) => return Err(BAD_ARGUMENTS),
+        (503, Op::Delete { path, .. }) if model.node(path).is_none() => return Ok(vec![NOTHING]),
         (503, Op::Delete { path, version: limit }) => {
             match single(model, &Op::Delete { path: path.clone(), version: -1 }, ids, extended) {
-                Err(NO_NODE) => return Ok(vec![NOTHING]),
                 Ok(_) | Err(NOT_EMPTY) => {}
                 Err(code) => return Err(code),
             }
@@ -62,7 +62,10 @@ fn keepers(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Res
             if doomed.len() > *limit as u32 as usize {
                 return Err(NOT_EMPTY);
             }
-            doomed.iter().try_for_each(|(_, node)| require(node, ids, Perms::DELETE))?;
+            doomed
+                .iter()
+                .filter(|(_, node)| !node.children.is_empty())
+                .try_for_each(|(_, node)| require(node, ids, Perms::DELETE))?;
             let deletions = doomed.iter().map(|(at, _)| Txn::Delete { path: at.to_string().into(), container: false });
             return Ok(deletions.chain([NOTHING]).collect());
         }
@@ -70,6 +73,8 @@ fn keepers(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Res
     };
     match (code, single(model, op, ids, extended)) {
         (501, Ok(_)) => Err(NODE_EXISTS),
+        (501, Err(NO_AUTH)) if matches!(op, Op::Check { version: -1, .. }) => Err(NODE_EXISTS),
+        (502, Err(NO_AUTH)) if matches!(op, Op::Create { path, .. } if model.node(path).is_some()) => Ok(vec![NOTHING]),
         (501, Err(NO_NODE | BAD_VERSION)) | (502, Err(NODE_EXISTS)) | (505, Err(NO_NODE | BAD_VERSION | NOT_EMPTY)) => {
             Ok(vec![NOTHING])
         }

@@ -30,11 +30,45 @@ impl KeeperWord {
     }
 }
 
-/// For clients that read no flags: it stands for the first two.
-pub const KEEPER_API_VERSION: &str = "2";
+/// A set of feature flags. The first flag is the highest bit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct KeeperFlags(u16);
+
+impl KeeperFlags {
+    pub(crate) fn offered(has_writes: bool) -> KeeperFlags {
+        KeeperFlags(keeper_flags(has_writes).iter().fold(0, |bits, (_, is_on)| bits << 1 | u16::from(*is_on)))
+    }
+
+    /// Names in any case with commas or blanks between them, or `all`. `None` if one is no flag.
+    pub fn parse(list: &str) -> Option<KeeperFlags> {
+        let mut names = list.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_ascii_lowercase);
+        names.try_fold(KeeperFlags(0), |flags, name| match &*name {
+            "all" | "*" => Some(KeeperFlags(u16::MAX)),
+            name => Some(KeeperFlags(flags.0 | 0x8000 >> flags.each().position(|(known, _)| known == name)?)),
+        })
+    }
+
+    pub(crate) fn without(self, others: KeeperFlags) -> KeeperFlags {
+        KeeperFlags(self.0 & !others.0)
+    }
+
+    pub(crate) fn to_bytes(self) -> [u8; 2] {
+        self.0.to_be_bytes()
+    }
+
+    /// Each flag's name, and whether it is in the set.
+    pub fn each(self) -> impl Iterator<Item = (&'static str, bool)> {
+        keeper_flags(true).into_iter().enumerate().map(move |(at, (name, _))| (name, self.0 & 0x8000 >> at != 0))
+    }
+
+    /// For clients that read no flags: 1 stands for the first flag, and 2 for the first two.
+    pub(crate) fn api_version(self) -> &'static str {
+        ["0", "1", "2"][self.0.leading_ones().min(2) as usize]
+    }
+}
 
 /// Each flag in the order of its bit, and whether it is announced. `has_writes`: every voter could order Keeper's writes.
-pub fn keeper_flags(has_writes: bool) -> [(&'static str, bool); 16] {
+fn keeper_flags(has_writes: bool) -> [(&'static str, bool); 16] {
     [
         ("filtered_list", true),
         ("multi_read", true),

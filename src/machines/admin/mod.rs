@@ -26,7 +26,8 @@ mod watch_text;
 mod words;
 
 pub use audit::{AuditLine, audit_lines};
-pub(crate) use keeper_words::{KEEPER_API_VERSION, KeeperWord, keeper_flags};
+pub use keeper_words::KeeperFlags;
+pub(crate) use keeper_words::KeeperWord;
 pub use prometheus::{Exporter, Metric, Process, catalogue};
 pub use render::{not_whitelisted, render};
 pub use survey::{Gathered, Survey};

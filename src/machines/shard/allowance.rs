@@ -16,6 +16,7 @@ use ringkeeper_state::watch::{Mode, WatchTable};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Now, limits};
 
 use super::conn::{Conn, Phase};
+use super::long_reply::PIECE_BYTES;
 use super::{Effects, Settings, Shard};
 
 /// Limits of the whole server; a shard takes its share of those for all clients.
@@ -88,6 +89,19 @@ impl AllowanceShare {
         self.memory_bytes = wanted.max(total.div_ceil(shards));
     }
 
+    /// Whether `more` bytes fit beside the `used` ones. Borrows them at once if need be: a long read grows faster than
+    /// ticks come.
+    pub(super) fn has_room(&mut self, settings: &Settings, used: usize, more: usize) -> bool {
+        if used + more > self.memory_bytes {
+            self.borrow(settings, used + more);
+        }
+        let fits = used + more <= self.memory_bytes;
+        if !fits {
+            self.borrow(settings, used);
+        }
+        fits
+    }
+
     /// Whether this connection may watch `more` paths.
     fn permits_watches(&self, table: &WatchTable, conn: ConnId, more: usize) -> bool {
         let has_room = |limit: usize, used: usize| limit == 0 || used + more <= limit;
@@ -146,7 +160,7 @@ impl Shard {
     }
 
     /// While all clients together take too much memory, drops the indexes of pages, then closes the callers of
-    /// four-letter words, then the largest connections.
+    /// four-letter words, then refuses pending reads, then closes the largest connections.
     #[inline]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
         if self.client_memory() > self.allowance.memory_bytes {
@@ -159,6 +173,7 @@ impl Shard {
         self.conns.trim();
         while self.client_memory() > self.allowance.memory_bytes && self.name_indexes.drop_oldest(|_| true) {}
         while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
+        while self.client_memory() > self.allowance.memory_bytes && self.drop_largest_read(PIECE_BYTES, now, out) {}
         let taken = |c: &Conn| (c.memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
         let mut by_size: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
         by_size.sort_unstable_by_key(|(bytes, _)| *bytes);

@@ -9,31 +9,33 @@ use ringkeeper_wire::codec::extension::announced;
 
 use super::conn::Phase;
 use super::{Effects, Shard};
-use crate::admin::{KEEPER_API_VERSION, KeeperWord, Word, keeper_flags};
+use crate::admin::{KeeperFlags, KeeperWord, Word};
 
 /// The phase of a caller whose word the replica answers. `ruok` itself never waits.
 pub const AWAITS_KEEPER_WORD: Phase = Phase::Asking(Word::Ruok);
 
-/// ClickHouse takes no smaller limit but 0, which is none.
-const REQUEST_BYTES_MIN: usize = 1024;
+/// When a connection has read Keeper's feature flags. That tells whose multiRead its client expects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum FlagsRead {
+    #[default]
+    Never,
+    /// Behind other requests, as somebody who browses the tree does.
+    Later,
+    /// As ClickHouse does.
+    First,
+}
 
 #[derive(Clone, Copy)]
-pub struct Announcements {
-    pub has_keeper_writes: bool,
-    pub frame_bytes_max: usize,
-}
+pub struct Announcements(KeeperFlags);
 
 impl Announcements {
     /// The data and the stat of an announced znode.
     pub fn get(self, path: &str) -> Option<(Vec<u8>, Stat)> {
         let data = match path {
-            announced::API_VERSION => KEEPER_API_VERSION.into(),
-            announced::FEATURE_FLAGS => {
-                let flags = keeper_flags(self.has_keeper_writes);
-                flags.iter().fold(0, |bits, (_, is_on)| bits << 1 | u16::from(*is_on)).to_be_bytes().into()
-            }
-            announced::MAX_REQUEST_SIZE if self.frame_bytes_max < REQUEST_BYTES_MIN => "0".into(),
-            announced::MAX_REQUEST_SIZE => self.frame_bytes_max.to_string().into(),
+            announced::API_VERSION => self.0.api_version().into(),
+            announced::FEATURE_FLAGS => self.0.to_bytes().into(),
+            // No limit: ClickHouse would apply one to its multiReads, too. See `oversized.rs`.
+            announced::MAX_REQUEST_SIZE => "0".into(),
             announced::FEATURES => format!("{}\n{}\n", announced::CHILDREN_PAGES, announced::LINEARIZABLE).into_bytes(),
             _ => return None,
         };
@@ -53,7 +55,13 @@ impl Announcements {
 impl Shard {
     pub(super) fn announcements(&self) -> Announcements {
         let has_keeper_writes = self.has_keeper_writes || self.settings.serves_from_start;
-        Announcements { has_keeper_writes, frame_bytes_max: self.settings.frame_bytes_max }
+        Announcements(KeeperFlags::offered(has_keeper_writes).without(self.withheld_flags))
+    }
+
+    /// `ringkeeper.withholdKeeperFlags`. The operations are still served.
+    #[doc(hidden)]
+    pub fn withhold_flags(&mut self, flags: KeeperFlags) {
+        self.withheld_flags = flags;
     }
 
     pub(super) fn on_keeper_word(
@@ -69,10 +77,10 @@ impl Shard {
             _ if !self.settings.words.allows_keepers(word) => {
                 format!("{} is not executed because it is not in the whitelist.\n", String::from_utf8_lossy(&bytes))
             }
-            KeeperWord::Apiv => KEEPER_API_VERSION.to_owned(),
-            KeeperWord::Ftfl => keeper_flags(self.announcements().has_keeper_writes)
-                .map(|(name, is_on)| format!("{name}\t{}\n", u8::from(is_on)))
-                .concat(),
+            KeeperWord::Apiv => self.announcements().0.api_version().to_owned(),
+            KeeperWord::Ftfl => {
+                self.announcements().0.each().map(|(name, is_on)| format!("{name}\t{}\n", u8::from(is_on))).collect()
+            }
             KeeperWord::Lgif | KeeperWord::Csnp | KeeperWord::Rqld | KeeperWord::Ydld => {
                 self.conns.get_mut(conn).into_iter().for_each(|c| c.phase = AWAITS_KEEPER_WORD);
                 return out.mail.push(ToReplica::KeeperWord { origin: self.origin(conn), word: bytes });

@@ -15,6 +15,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::RequestHeader;
 use ringkeeper_wire::codec::{Reader, frame};
 
+use super::oversized::head_of;
 use super::{Effects, Shard};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -127,7 +128,11 @@ impl Shard {
     fn first_read(&self, bytes: &[u8], from: usize) -> Option<usize> {
         let mut at = 0;
         while from < bytes.len() {
-            let (payload, used) = frame::cut(&bytes[at..], self.settings.frame_bytes_max).ok()??;
+            let Ok(frame) = frame::cut(&bytes[at..], self.settings.frame_bytes_max) else {
+                // An oversized read has its barrier as soon as its head is here.
+                return (at >= from && head_of(&bytes[at..]).is_some()).then_some(at);
+            };
+            let (payload, used) = frame?;
             if at >= from && is_read(payload) {
                 return Some(at);
             }

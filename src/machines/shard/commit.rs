@@ -42,7 +42,10 @@ impl Shard {
                 if at % PREFETCHED == 0 && changes.len() - at >= PREFETCHED {
                     self.tree.prefetch_changes(changes[at..][..PREFETCHED].iter());
                 }
-                self.apply_change(change, entry.zxid, now, out);
+                match self.pending_reads.is_empty() {
+                    true => self.apply_change(change, entry.zxid, now, out),
+                    false => self.apply_change_beside_reads(change, entry.zxid, now, out),
+                }
             }
             self.applied = entry.zxid;
             if let Some(answer) = &entry.answer
@@ -57,7 +60,8 @@ impl Shard {
         self.enforce_memory_limit(now, out);
     }
 
-    fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
+    #[inline(always)]
+    pub(super) fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
         match change {
             Change::Insert { node, .. } => {
                 self.tree.absorb(change);

@@ -12,11 +12,12 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::ConnectResponse;
 use ringkeeper_wire::codec::wide::WideXids;
 
+use super::announced::FlagsRead;
 use super::barrier::Reads;
 use super::liveness::{ConnLease, TouchSlot};
+use super::oversized::Oversized;
 use super::queue::{Pending, RequestQueue};
 use super::slices::Sliced;
-use super::wider_reads::FlagsRead;
 use crate::admin::Word;
 
 /// The phase of a connection. `grid.rs` shows what can happen in each.
@@ -105,6 +106,7 @@ pub struct UsedExtras {
     pub flags_read: FlagsRead,
     /// The client's xids have 64 bits. `input` is in ZooKeeper's form all the same.
     pub wide: Option<WideXids>,
+    pub oversized: Option<Oversized>,
 }
 
 impl Extras {
@@ -123,6 +125,15 @@ impl Extras {
 
     pub fn flags_read(&self) -> FlagsRead {
         self.0.as_ref().map_or(FlagsRead::Never, |used| used.flags_read)
+    }
+
+    #[inline]
+    pub fn oversized(&self) -> Option<&Oversized> {
+        self.0.as_ref()?.oversized.as_ref()
+    }
+
+    pub fn take_oversized(&mut self) -> Option<Oversized> {
+        self.0.as_mut()?.oversized.take()
     }
 
     #[inline]
@@ -235,7 +246,8 @@ impl Conn {
     #[inline]
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
-        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced
+        let oversized = self.extras.oversized().map_or(0, |request| request.record.len());
+        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced + oversized
     }
 
     /// Whether its memory has changed since it was last counted.

@@ -34,6 +34,9 @@ impl Shard {
         match self.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.are_used())) {
             Some((Phase::Live, true, _)) if self.close_if_lease_expired(conn, now, out) => 0,
             Some((Phase::Live, _, has_extras)) => {
+                if has_extras && let Some(used) = self.continue_oversized(conn, bytes, now, out) {
+                    return used;
+                }
                 // One call of `take_requests`, so that it is inlined.
                 let first_read = if has_extras { self.first_uncleared_read(conn, bytes) } else { None };
                 let used = self.take_requests(conn, &bytes[..first_read.unwrap_or(bytes.len())], now, out);
@@ -125,8 +128,8 @@ impl Shard {
                     self.check_announced_length(conn, &bytes[at..], now, out);
                     break;
                 }
-                Err(Malformed(reason)) => {
-                    self.close_for_fault(conn, reason, now, out);
+                Err(fault) => {
+                    at += self.begin_oversized(conn, &bytes[at..], fault, now, out);
                     break;
                 }
             };
@@ -357,7 +360,8 @@ impl Shard {
     }
 
     /// Queues a request that this shard answers itself, behind those before it.
-    fn enqueue_local(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
+    #[inline]
+    pub(super) fn enqueue_local(&mut self, conn: ConnId, op: Option<OpCode>, payload: &[u8], now: Now) {
         let cost = self.cost(op, payload);
         self.outstanding.add(payload.len());
         let Some(c) = self.conns.get_mut(conn) else { return };
@@ -396,7 +400,7 @@ impl Shard {
     }
 
     /// Answers with an error, behind all earlier answers.
-    fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
+    pub(super) fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn) else { return };
         if c.queue.is_empty() {
             self.answer_error(conn, xid, error, out);

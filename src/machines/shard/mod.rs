@@ -26,11 +26,15 @@ mod conn;
 mod console;
 mod input;
 mod keeper_writes;
+mod later_events;
 mod liveness;
+mod long_reply;
 mod name_index;
 mod outstanding;
+mod oversized;
 mod pages;
 mod queue;
+mod reading;
 mod report;
 mod sasl;
 mod serve;
@@ -80,7 +84,7 @@ pub use tls::SecureNews;
 pub use watch_list::WatchList;
 use words::WordRequests;
 
-use crate::admin::Word;
+use crate::admin::{KeeperFlags, Word};
 
 /// The state of one core that serves clients: its connections, their watches, and a read-only copy of the tree.
 ///
@@ -107,6 +111,9 @@ pub struct Shard {
     keeper_requests: KeeperRequests,
     /// Every voter could order Keeper's writes.
     has_keeper_writes: bool,
+    withheld_flags: KeeperFlags,
+    /// The connections whose reads must learn of every change; see `wider_reads.rs`.
+    pending_reads: BTreeSet<ConnId>,
     /// The xids of the SASL requests whose tokens the Kerberos library is checking.
     pending_logins: BTreeMap<ConnId, Xid>,
     /// Connections to look at when their output is flushed: their queue waits for room in the output, or `slow.rs`
@@ -189,6 +196,8 @@ impl Shard {
             name_indexes: NameIndexes::default(),
             keeper_requests: KeeperRequests::new(),
             has_keeper_writes: false,
+            withheld_flags: KeeperFlags::default(),
+            pending_reads: BTreeSet::new(),
             pending_logins: BTreeMap::new(),
             blocked: BTreeSet::new(),
             budget: TurnBudget::new(settings.visit_nanos, settings.turn_nanos),
@@ -268,6 +277,7 @@ impl Shard {
             ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
             ToShard::KeeperWrites(are_on) => self.has_keeper_writes = are_on,
             ToShard::Reset(past) => {
+                std::mem::take(&mut self.pending_reads).into_iter().for_each(|conn| self.close(conn, out));
                 (self.tree, self.applied) = (past.tree, past.zxid);
                 while self.name_indexes.drop_oldest(|_| true) {}
             }
@@ -551,6 +561,8 @@ impl Shard {
         c.phase = Phase::Closing;
         c.input = Vec::new();
         c.sliced = None;
+        c.extras.take_oversized();
+        self.pending_reads.remove(&conn);
         while let Some(pending) = self.conns.get_mut(conn).and_then(|c| c.queue.pop()) {
             self.outstanding.remove(pending.bytes());
         }

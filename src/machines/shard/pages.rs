@@ -5,15 +5,15 @@ use std::borrow::Cow;
 
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::tree::Node;
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, limits};
-use ringkeeper_wire::codec::extension::{ListForm, Page};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Stat, limits};
+use ringkeeper_wire::codec::extension::{Details, ListForm, Page};
+use ringkeeper_wire::codec::jute::STAT_BYTES;
 use ringkeeper_wire::codec::{Writer, reply};
 
 use super::budget::{Cost, ENTRY};
 use super::name_index::NAME_BYTES;
 use super::serve::{RequestMeta, View};
 use super::slices::Sliced;
-use super::wider_reads::{Child, write_list};
 use super::{Effects, Shard};
 
 /// The cost of sorting one name in.
@@ -21,6 +21,50 @@ const SORTING: Cost = 4 * ENTRY;
 
 /// A reply's header, the parent's stat, and the counts of the lists, generously.
 const FIXED_BYTES: usize = 128;
+
+/// One child in a list. `None`: the client may not read it.
+pub struct Child<'a> {
+    pub name: &'a str,
+    pub shown: Option<(Stat, Option<&'a [u8]>)>,
+}
+
+impl<'a> Child<'a> {
+    pub fn of(name: &'a str, node: &Node<'a>, view: &View<'a>) -> Child<'a> {
+        Child { name, shown: view.may_read(node).then(|| (node.stat(), node.data())) }
+    }
+
+    /// Its share of a reply, in bytes.
+    pub fn bytes(&self, details: Details) -> usize {
+        let data_bytes = 4 + self.shown.and_then(|(_, data)| data).map_or(0, <[u8]>::len);
+        4 + self.name.len() + usize::from(details.stat) * STAT_BYTES + usize::from(details.data) * data_bytes
+    }
+}
+
+/// The record of a list in [`ListForm::More`], or as much of it as `form` has. The stat of a child that may not be read
+/// is -1 in every field, and its data is null.
+pub fn write_list(w: &mut Writer<'_>, children: &[Child<'_>], parent: &Stat, shape: (ListForm, Details), more: bool) {
+    let (form, details) = shape;
+    w.i32(children.len() as i32);
+    children.iter().for_each(|child| w.string(child.name));
+    if form >= ListForm::ParentStat {
+        w.stat(parent);
+    }
+    if form >= ListForm::Details {
+        let listed = |is_wanted| if is_wanted { children } else { &[] };
+        w.i32(listed(details.stat).len() as i32);
+        for child in listed(details.stat) {
+            match &child.shown {
+                Some((stat, _)) => w.stat(stat),
+                None => w.0.extend_from_slice(&[0xff; STAT_BYTES]),
+            }
+        }
+        w.i32(listed(details.data).len() as i32);
+        listed(details.data).iter().for_each(|child| w.buffer(child.shown.and_then(|(_, data)| data)));
+    }
+    if form >= ListForm::More {
+        w.bool(more);
+    }
+}
 
 /// A page that waits for the index of its znode.
 #[derive(Debug)]

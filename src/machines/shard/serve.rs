@@ -4,7 +4,7 @@
 
 use ringkeeper_state::mail::metrics::{Advanced, Counter, Metrics};
 use ringkeeper_state::tree::auth::AuthRules;
-use ringkeeper_state::tree::{AclId, Node, Tree, acl};
+use ringkeeper_state::tree::{AclId, Node, Seen, Tree, acl};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
 use ringkeeper_wire::codec::extension::Extension;
@@ -277,9 +277,22 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        let answered = Answered::one(meta, bytes, error);
-        self.budget.charge(budget::bytes(answered.bytes));
-        self.finish(conn, &answered, now, out);
+        self.budget.charge(budget::bytes(bytes.saturating_sub(LENGTH_BYTES)));
+        self.count_reply(conn, meta, bytes, error, now, out);
+    }
+
+    /// As [`Shard::finish_request`], for a reply whose bytes are charged slice by slice.
+    #[inline(always)]
+    pub(super) fn count_reply(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.finish(conn, &Answered::one(meta, bytes, error), now, out);
     }
 
     /// Updates the metrics after some requests were answered, at least one.
@@ -382,6 +395,10 @@ impl<'a> View<'a> {
         self.permits(node, Perms::READ)
     }
 
+    pub fn may_read_seen(&self, seen: &Seen<'_>) -> bool {
+        seen.znode.acl_id() == AclId::OPEN || acl::permits(seen.acl, self.ids, Perms::READ, self.rules)
+    }
+
     #[inline]
     fn permits(&self, node: &Node<'a>, wanted: i32) -> bool {
         node.acl_id() == AclId::OPEN || acl::permits(node.acl(), self.ids, wanted, self.rules)
@@ -396,7 +413,7 @@ fn data_and_stat(w: &mut Writer<'_>, node: &Node<'_>) {
 
 /// Writes the names of the children; returns the sum of their lengths.
 #[inline]
-pub(super) fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
+fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
     let count = node.num_children();
     w.i32(count as i32);
     if count == 0 {

@@ -5,14 +5,16 @@
 //! changes, come behind the list.
 
 use ringkeeper_state::tree::Listing;
-use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid};
+use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid, limits};
 use ringkeeper_wire::codec::{Writer, reply};
 
-use super::budget::{Cost, ENTRY};
+use super::budget::{self, Cost, ENTRY};
+use super::long_reply::LongReply;
 use super::pages::PendingPage;
 use super::serve::{RequestMeta, count_read};
 use super::watches::PendingWatches;
-use super::{Effects, Shard};
+use super::wider_reads::PendingRead;
+use super::{Effects, Shard, mark_dirty};
 
 /// A request that takes several turns. The connection's next requests wait for it.
 #[derive(Debug)]
@@ -20,6 +22,8 @@ pub(super) enum Sliced {
     List(ListReply),
     Watches(PendingWatches),
     Page(PendingPage),
+    Read(Box<PendingRead>),
+    Reply(LongReply),
 }
 
 /// A list that is being written.
@@ -53,16 +57,21 @@ impl Sliced {
     pub fn events(&mut self) -> Option<&mut Vec<u8>> {
         match self {
             Sliced::List(list) => Some(&mut list.written.events),
+            Sliced::Read(read) => Some(&mut read.progress.events.fired),
+            Sliced::Reply(reply) => Some(&mut reply.events),
             Sliced::Watches(_) | Sliced::Page(_) => None,
         }
     }
 
     /// Its memory, in bytes.
+    #[inline(never)]
     pub fn memory(&self) -> usize {
         match self {
             Sliced::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
             Sliced::Watches(watches) => watches.memory(),
             Sliced::Page(page) => page.memory(),
+            Sliced::Read(read) => read.memory(),
+            Sliced::Reply(reply) => reply.memory(),
         }
     }
 }
@@ -74,17 +83,33 @@ impl Shard {
     pub(super) fn serve_slice(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(sliced) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()) else { return };
         let rest = match *sliced {
-            Sliced::List(list) => self.list_slice(conn, list, now, out).map(Sliced::List),
+            Sliced::List(list) => self.list_slice(conn, list, now, out),
             Sliced::Watches(watches) => self.watch_slice(conn, watches, now, out).map(Sliced::Watches),
             Sliced::Page(page) => self.page_slice(conn, page, now, out).map(Sliced::Page),
+            Sliced::Read(read) => self.read_slice(conn, *read, now, out),
+            Sliced::Reply(reply) => self.reply_slice(conn, reply, out),
         };
+        self.keep_sliced(conn, rest);
+    }
+
+    pub(super) fn keep_sliced(&mut self, conn: ConnId, rest: Option<Sliced>) {
         if let Some(c) = self.conns.get_mut(conn) {
             c.sliced = rest.map(Box::new);
         }
+        self.conns.recount(conn);
     }
 
-    /// Returns the list if it has more names.
-    fn list_slice(&mut self, conn: ConnId, mut list: ListReply, now: Now, out: &mut Effects) -> Option<ListReply> {
+    pub(super) fn reply_slice(&mut self, conn: ConnId, reply: LongReply, out: &mut Effects) -> Option<Sliced> {
+        let c = self.conns.get_mut(conn)?;
+        let before = c.output.len();
+        let rest = reply.send_piece(&mut c.output);
+        self.budget.charge(budget::bytes(c.output.len() - before));
+        mark_dirty(c, out);
+        rest.map(Sliced::Reply)
+    }
+
+    /// Returns what is left to do.
+    fn list_slice(&mut self, conn: ConnId, mut list: ListReply, now: Now, out: &mut Effects) -> Option<Sliced> {
         let c = self.conns.get_mut(conn)?;
         let ListReply { listing, prefix, written, .. } = &mut list;
         let PartialReply { reply, count, name_bytes, .. } = written;
@@ -102,7 +127,7 @@ impl Shard {
         });
         self.budget.charge(seen as Cost * ENTRY);
         if has_more {
-            return Some(list);
+            return Some(Sliced::List(list));
         }
         let ListReply { meta, zxid, stat, parent, written, .. } = list;
         let PartialReply { mut reply, count, name_bytes, events } = written;
@@ -112,15 +137,20 @@ impl Shard {
         }
         reply::end(&mut reply, 0, meta.xid, zxid, Ok(()));
         let bytes = reply.len();
+        if let Some(parent) = parent {
+            count_read(&mut self.metrics, parent.as_bytes(), name_bytes);
+        }
+        // In one piece it would look like the output of a client that never reads.
+        if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
+            self.count_reply(conn, &meta, bytes, None, now, out);
+            return self.reply_slice(conn, LongReply { rest: reply.into(), events }, out);
+        }
         if c.output.is_empty() {
             c.output = reply;
         } else {
             c.output.extend_from_slice(&reply);
         }
         c.output.extend_from_slice(&events);
-        if let Some(parent) = parent {
-            count_read(&mut self.metrics, parent.as_bytes(), name_bytes);
-        }
         self.finish_request(conn, &meta, bytes, None, now, out);
         None
     }

@@ -8,6 +8,7 @@ mod extensions;
 mod fuzz;
 mod leases;
 mod limits;
+mod long_reads;
 mod read_only;
 mod reads;
 pub(super) mod rig;

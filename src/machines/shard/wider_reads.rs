@@ -1,243 +1,51 @@
 //! The reads beyond ZooKeeper's single ones: multiRead, Keeper's lists, and reads of the announced znodes.
 //!
-//! Each is answered in one piece, and so is bounded in its work and in the length of its reply.
+//! Most are answered at once. One that takes more than a slice goes on in later turns, at the zxid of its beginning. Its
+//! size is bounded by the memory for clients, because ClickHouse puts all reads of a step into one request.
 
-use ringkeeper_state::mail::metrics::{Limit, Metrics};
-use ringkeeper_state::tree::{Node, ZnodeKind};
-use ringkeeper_state::watch::{Mode, WatchTable};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Stat, limits, path};
-use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, UNKNOWN_OPTIONS, announced};
-use ringkeeper_wire::codec::jute::STAT_BYTES;
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_state::tree::{Change, ReadPoint, acl};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Perms, Zxid, limits, path};
+use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, announced};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{self, EventKind};
 use ringkeeper_wire::codec::request::{Request, RequestHeader};
-use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
+use ringkeeper_wire::codec::{Malformed, Reader};
 
-use super::allowance::AllowanceShare;
-use super::announced::Announcements;
-use super::budget::{Cost, ENTRY, WATCH};
-use super::serve::{RequestMeta, View, key};
+use super::announced::{Announcements, FlagsRead};
+use super::budget::{Cost, ENTRY};
+use super::conn::Conn;
+use super::long_reply::{LongReply, PIECE_BYTES, Pieces};
+use super::reading::{Progress, Reading, Stage, error_of};
+use super::serve::{RequestMeta, View};
+use super::slices::Sliced;
 use super::{Effects, Shard};
 
-/// One child in a list. `None`: the client may not read it.
-pub struct Child<'a> {
-    pub name: &'a str,
-    pub shown: Option<(Stat, Option<&'a [u8]>)>,
+/// A read whose reply is not whole yet.
+#[derive(Debug)]
+pub struct PendingRead {
+    meta: RequestMeta,
+    zxid: Zxid,
+    /// That of a multiRead.
+    record: Vec<u8>,
+    point: ReadPoint,
+    pub progress: Progress,
 }
 
-impl<'a> Child<'a> {
-    pub fn of(name: &'a str, node: &Node<'a>, view: &View<'a>) -> Child<'a> {
-        Child { name, shown: view.may_read(node).then(|| (node.stat(), node.data())) }
-    }
-
-    /// Its share of a reply, in bytes.
-    pub fn bytes(&self, details: Details) -> usize {
-        let data_bytes = 4 + self.shown.and_then(|(_, data)| data).map_or(0, <[u8]>::len);
-        4 + self.name.len() + usize::from(details.stat) * STAT_BYTES + usize::from(details.data) * data_bytes
-    }
-}
-
-/// The record of a list in [`ListForm::More`], or as much of it as `form` has. The stat of a child that may not be read
-/// is -1 in every field, and its data is null.
-pub fn write_list(w: &mut Writer<'_>, children: &[Child<'_>], parent: &Stat, shape: (ListForm, Details), more: bool) {
-    let (form, details) = shape;
-    w.i32(children.len() as i32);
-    children.iter().for_each(|child| w.string(child.name));
-    if form >= ListForm::ParentStat {
-        w.stat(parent);
-    }
-    if form >= ListForm::Details {
-        let listed = |is_wanted| if is_wanted { children } else { &[] };
-        w.i32(listed(details.stat).len() as i32);
-        for child in listed(details.stat) {
-            match &child.shown {
-                Some((stat, _)) => w.stat(stat),
-                None => w.0.extend_from_slice(&[0xff; STAT_BYTES]),
-            }
-        }
-        w.i32(listed(details.data).len() as i32);
-        listed(details.data).iter().for_each(|child| w.buffer(child.shown.and_then(|(_, data)| data)));
-    }
-    if form >= ListForm::More {
-        w.bool(more);
+impl PendingRead {
+    pub fn memory(&self) -> usize {
+        self.record.len() + self.point.memory() + self.progress.reply_bytes() + self.progress.events.memory()
     }
 }
 
-/// When a connection has read Keeper's feature flags. That tells whose multiRead its client expects.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum FlagsRead {
-    #[default]
-    Never,
-    /// Behind other requests, as somebody who browses the tree does.
-    Later,
-    /// As ClickHouse does.
-    First,
-}
-
-/// The reads of one request.
-struct Reading<'a> {
-    view: View<'a>,
-    announcements: Announcements,
-    conn: ConnId,
-    flags_read: FlagsRead,
-    sets_watches: bool,
-    watches: &'a mut WatchTable,
-    allowance: &'a AllowanceShare,
-    metrics: &'a mut Metrics,
-    /// The work so far, without the bytes of the reply.
-    cost: Cost,
-    /// The output must not get longer.
-    end: usize,
-}
-
-/// The error of a request that exceeds a bound.
-const TOO_MUCH: ErrorCode = ErrorCode::MarshallingError;
-
-impl<'a> Reading<'a> {
-    fn check_bounds(&mut self, output_bytes: usize) -> Result<(), ErrorCode> {
-        if output_bytes <= self.end && self.cost <= limits::MULTI_READ_NANOS {
-            return Ok(());
-        }
-        self.metrics.meet(Limit::MultiRead);
-        Err(TOO_MUCH)
-    }
-
-    fn arm(&mut self, is_wanted: bool, path: &str, mode: Mode) -> Result<(), ErrorCode> {
-        if !is_wanted || !self.sets_watches {
-            return Ok(());
-        }
-        self.cost += WATCH;
-        self.allowance.arm(self.watches, self.metrics, self.conn, key(path), mode)
-    }
-
-    /// Each read fails alone (parity MU-08, MU-11). ZooKeeper's clients and ClickHouse each fail at the other's form of
-    /// an error.
-    fn multi(&mut self, w: &mut Writer<'_>, ops: &[(i32, Read<'_>)]) -> Result<(), ErrorCode> {
-        let is_zookeepers = |code: &i32| matches!(OpCode::from_i32(*code), Some(OpCode::GetData | OpCode::GetChildren));
-        let as_keeper = self.flags_read == FlagsRead::First || !ops.iter().all(|(code, _)| is_zookeepers(code));
-        // ZooKeeper ignores the watch flag here (parity MU-05), but a client that has seen MULTI_WATCHES relies on it.
-        self.sets_watches = as_keeper || self.flags_read != FlagsRead::Never;
-        for (code, read) in ops {
-            self.check_bounds(w.0.len())?;
-            Extension::from_i32(*code).into_iter().for_each(|extension| self.metrics.count_extra(extension));
-            let start = w.0.len();
-            reply::multi_header(w, *code, 0);
-            match self.one(w, read) {
-                Ok(()) => {}
-                Err(TOO_MUCH) => return Err(TOO_MUCH),
-                Err(error) => {
-                    w.0.truncate(start);
-                    reply::multi_header(w, if as_keeper { *code } else { OpCode::Error.code() }, error.code());
-                    (!as_keeper).then(|| w.i32(error.code()));
-                }
-            }
-        }
-        reply::multi_end(w);
-        Ok(())
-    }
-
-    fn one(&mut self, w: &mut Writer<'_>, read: &Read<'_>) -> Result<(), ErrorCode> {
-        self.cost += ENTRY;
-        match read {
-            Read::Exists { path, watch } | Read::GetData { path, watch } => {
-                let has_data = matches!(read, Read::GetData { .. });
-                let (node, announced) = (self.view.readable(path), self.announcements.get(path));
-                let found = match (&node, &announced) {
-                    (Err(ErrorCode::NoNode), Some((data, stat))) => Ok((Some(&data[..]), *stat)),
-                    _ => node.map(|node| (node.data(), node.stat())),
-                };
-                let is_awaited = !has_data && found == Err(ErrorCode::NoNode) && path::is_valid(path);
-                self.arm(*watch && (found.is_ok() || is_awaited), path, Mode::Data)?;
-                let (data, stat) = found?;
-                if has_data {
-                    w.buffer(data);
-                }
-                w.stat(&stat);
-                Ok(())
-            }
-            Read::List(list) => match (self.view.readable(&list.path), Announcements::children(&list.path)) {
-                // A recursive deletion by a ZooKeeper client must not find children below a znode that does not exist.
-                (Err(ErrorCode::NoNode), Some(paths)) if paths.is_empty() || self.flags_read != FlagsRead::Never => {
-                    self.list_announced(w, list, paths)
-                }
-                (node, _) => self.list(w, list, &node?),
-            },
-            Read::ListRecursive { path, limit } => self.list_recursive(w, self.view.readable(path)?, *limit as usize),
-            Read::Page(_) => unreachable!("a page is served by `pages.rs`, and refused in a multiRead"),
-            Read::Refused(error) => Err(*error),
-        }
-    }
-
-    fn list(&mut self, w: &mut Writer<'_>, list: &List<'_>, parent: &Node<'a>) -> Result<(), ErrorCode> {
-        let (tree, is_plain) = (self.view.tree, list.filter == Filter::All && list.details == Details::default());
-        if is_plain && list.form <= ListForm::ParentStat {
-            // As long as ZooKeeper would send it.
-            self.arm(list.watch, &list.path, Mode::Child)?;
-            self.cost += parent.num_children() as Cost * ENTRY;
-            super::serve::children(w, tree, parent);
-            (list.form == ListForm::ParentStat).then(|| w.stat(&parent.stat()));
-            return Ok(());
-        }
-        let (mut children, mut bytes, mut more) = (Vec::new(), w.0.len(), false);
-        for (name, node) in tree.children(parent).zip(tree.child_nodes(parent)) {
-            self.cost += ENTRY;
-            self.check_bounds(bytes)?;
-            let child = Child::of(name, &node, &self.view);
-            if !is_plain && child.shown.is_none() {
-                return Err(ErrorCode::NoAuth);
-            }
-            let is_ephemeral = matches!(node.kind(), ZnodeKind::Ephemeral(_));
-            if list.filter != Filter::All && is_ephemeral != (list.filter == Filter::Ephemeral) {
-                continue;
-            }
-            more = children.len() == list.limit;
-            if more {
-                break;
-            }
-            bytes += child.bytes(list.details);
-            children.push(child);
-        }
-        self.arm(list.watch, &list.path, Mode::Child)?;
-        write_list(w, &children, &parent.stat(), (list.form, list.details), more);
-        Ok(())
-    }
-
-    fn list_announced(&mut self, w: &mut Writer<'_>, list: &List<'_>, paths: &[&str]) -> Result<(), ErrorCode> {
-        self.arm(list.watch, &list.path, Mode::Child)?;
-        let listed = paths.iter().filter(|_| list.filter != Filter::Ephemeral);
-        let znodes: Vec<_> = listed.filter_map(|path| Some((*path, self.announcements.get(path)?))).collect();
-        let children: Vec<_> = (znodes.iter().take(list.limit))
-            .map(|(path, (data, stat))| Child { name: &path[list.path.len() + 1..], shown: Some((*stat, Some(data))) })
-            .collect();
-        let parent = Stat { num_children: paths.len() as i32, ..Stat::default() };
-        write_list(w, &children, &parent, (list.form, list.details), children.len() < znodes.len());
-        Ok(())
-    }
-
-    /// Breadth first, without the branches that may not be read.
-    fn list_recursive(&mut self, w: &mut Writer<'_>, top: Node<'a>, limit: usize) -> Result<(), ErrorCode> {
-        let (mut found, mut next, mut bytes) = (vec![top], 0, w.0.len());
-        while let Some(parent) = found.get(next).copied().filter(|_| found.len() <= limit) {
-            next += 1;
-            for node in self.view.tree.child_nodes(&parent) {
-                self.cost += ENTRY;
-                self.check_bounds(bytes)?;
-                if found.len() > limit {
-                    break;
-                }
-                if self.view.may_read(&node) {
-                    bytes += 4 + node.znode().path_bytes().len();
-                    found.push(node);
-                }
-            }
-        }
-        w.i32(found.len() as i32 - 1);
-        found[1..].iter().for_each(|node| w.string(node.path()));
-        Ok(())
-    }
-}
-
-fn error_of(malformed: Malformed) -> ErrorCode {
-    if malformed == UNKNOWN_OPTIONS { ErrorCode::Unimplemented } else { ErrorCode::MarshallingError }
+/// What a slice works on.
+enum Source<'a> {
+    Single(Result<&'a Read<'a>, ErrorCode>),
+    /// A multiRead that has just come.
+    Record(&'a [u8]),
+    /// [`PendingRead::record`], or a list that is open.
+    Kept,
 }
 
 impl Shard {
@@ -251,8 +59,11 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        let ops = Read::decode_multi(record).map_err(error_of);
-        self.serve_reading(conn, meta, now, out, |reading, w| reading.multi(w, &ops?));
+        let mut read = self.new_read(meta, Stage::Checking);
+        let oversized = self.conns.get_mut(conn).and_then(|c| c.extras.take_oversized());
+        let source = if oversized.is_some() { Source::Kept } else { Source::Record(record.rest()) };
+        read.record = oversized.map(|request| request.record).unwrap_or_default();
+        self.begin_read(conn, read, source, now, out);
     }
 
     /// Answers a read that ZooKeeper does not have. To the usual metrics it is a getChildren2.
@@ -274,7 +85,10 @@ impl Shard {
                 // The record begins as that of a getChildren2.
                 self.serve(conn, RequestHeader { op: meta.op.code(), ..header }, record, arrived, now, out);
             }
-            read => self.serve_reading(conn, &meta, now, out, |reading, w| reading.one(w, &read?)),
+            read => {
+                let source = Source::Single(read.as_ref().map_err(|error| *error));
+                self.begin_read(conn, self.new_read(&meta, Stage::Single), source, now, out);
+            }
         }
     }
 
@@ -319,38 +133,202 @@ impl Shard {
             c.extras.used().flags_read =
                 c.extras.flags_read().max(if is_first { FlagsRead::First } else { FlagsRead::Later });
         }
-        self.serve_reading(conn, meta, now, out, |reading, w| reading.one(w, read));
+        self.begin_read(conn, self.new_read(meta, Stage::Single), Source::Single(Ok(read)), now, out);
         true
     }
 
-    fn serve_reading(
+    fn new_read(&self, meta: &RequestMeta, stage: Stage) -> PendingRead {
+        let (point, progress) = (ReadPoint::default(), Progress::new(stage));
+        PendingRead { meta: *meta, zxid: self.applied, record: Vec::new(), point, progress }
+    }
+
+    fn begin_read(&mut self, conn: ConnId, read: PendingRead, source: Source<'_>, now: Now, out: &mut Effects) {
+        if let Some(rest) = self.advance_read(conn, read, source, now, out) {
+            self.keep_sliced(conn, Some(rest));
+            self.defer(conn);
+        }
+    }
+
+    pub(super) fn read_slice(
         &mut self,
         conn: ConnId,
-        meta: &RequestMeta,
+        read: PendingRead,
         now: Now,
         out: &mut Effects,
-        read: impl FnOnce(&mut Reading<'_>, &mut Writer<'_>) -> Result<(), ErrorCode>,
-    ) {
+    ) -> Option<Sliced> {
+        self.advance_read(conn, read, Source::Kept, now, out)
+    }
+
+    /// Works for one slice, and returns what is left to do.
+    fn advance_read(
+        &mut self,
+        conn: ConnId,
+        mut read: PendingRead,
+        source: Source<'_>,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Sliced> {
         let announcements = self.announcements();
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, applied, .. } = self;
-        let Some(c) = conns.get_mut(conn) else { return };
-        let (view, start) = (View { tree, rules: &settings.auth, ids: &c.ids }, c.output.len());
-        let end = start + limits::MULTI_READ_FRAMES * settings.frame_bytes_max;
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, .. } = self;
+        let c = conns.get(conn)?;
+        let flags_read = c.extras.flags_read();
         let mut reading = Reading {
-            view,
+            progress: &mut read.progress,
+            point: &read.point,
+            view: View { tree, rules: &settings.auth, ids: &c.ids },
             announcements,
             conn,
-            flags_read: c.extras.flags_read(),
-            sets_watches: true,
+            flags_read,
             watches,
             allowance,
             metrics,
             cost: 0,
-            end,
+            cost_max: (settings.entries_at_once as Cost).saturating_mul(ENTRY),
         };
-        let outcome = reply::reply_or_error(&mut c.output, meta.xid, *applied, |w| read(&mut reading, w));
+        let (begun, record) = match source {
+            Source::Single(one) => (one.and_then(|one| reading.begin(one)).or_else(|it| reading.fail(it)), &[][..]),
+            Source::Record(record) => (Ok(()), record),
+            Source::Kept => (Ok(()), &read.record[..]),
+        };
+        let is_whole = begun.and_then(|()| reading.advance(&Reader::with_limit(record, settings.field_bytes_max)));
         budget.charge(reading.cost);
-        let bytes = c.output.len() - start;
-        self.finish_request(conn, meta, bytes, outcome.err(), now, out);
+        let (bytes, others) = (read.progress.counted_bytes(), record.len() + read.point.memory());
+        let outcome = match is_whole {
+            Err(error) => Err(error),
+            Ok(true) if bytes <= PIECE_BYTES => Ok(()),
+            _ if bytes + others > self.read_bytes_max() => Err(self.on_read_refused(conn, bytes + others, now)),
+            _ if !self.make_room_for_read(conn, read.memory(), now, out) => {
+                Err(self.on_read_refused(conn, read.memory(), now))
+            }
+            Ok(true) => Ok(()),
+            Ok(false) => {
+                if let Source::Record(record) = source {
+                    read.record = record.to_vec();
+                }
+                self.pending_reads.insert(conn);
+                return Some(Sliced::Read(Box::new(read)));
+            }
+        };
+        self.answer_read(conn, read, outcome, now, out)
+    }
+
+    fn answer_read(
+        &mut self,
+        conn: ConnId,
+        read: PendingRead,
+        outcome: Result<(), ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Sliced> {
+        self.pending_reads.remove(&conn);
+        let PendingRead { meta, zxid, progress, .. } = read;
+        let rest = if outcome.is_ok() { progress.reply } else { Pieces::default() };
+        let (output, bytes) = (&mut self.conns.get_mut(conn)?.output, reply::HEAD_BYTES + rest.len());
+        let start = output.len();
+        reply::reply(output, meta.xid, zxid, outcome.err(), |_| {});
+        output[start..][..LENGTH_BYTES].copy_from_slice(&((bytes - LENGTH_BYTES) as i32).to_be_bytes());
+        self.count_reply(conn, &meta, bytes, outcome.err(), now, out);
+        self.reply_slice(conn, LongReply { rest, events: progress.events.into_bytes() }, out)
+    }
+}
+
+// The memory of reads.
+impl Shard {
+    /// The most that one read may take, with its request.
+    pub(super) fn read_bytes_max(&self) -> usize {
+        self.settings.allowance.memory_bytes.min(limits::READ_BYTES_MAX)
+    }
+
+    /// Whether a read fits beside all that other connections take. Larger reads give way to it, and so do replies that
+    /// their clients leave unread.
+    pub(super) fn make_room_for_read(&mut self, conn: ConnId, bytes: usize, now: Now, out: &mut Effects) -> bool {
+        // The output's buffer may grow to twice what it is filled to.
+        let needed = bytes + 3 * bytes.min(limits::CONN_OUTPUT_PAUSE_BYTES);
+        self.conns.recount(conn);
+        while !self.allowance.has_room(&self.settings, self.client_memory(), needed) {
+            if !self.drop_largest_read(bytes, now, out) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Refuses a pending read of more than `bytes`, or resets a client that has stopped in the middle of a long request
+    /// or reply. False if there is neither.
+    pub(super) fn drop_largest_read(&mut self, bytes: usize, now: Now, out: &mut Effects) -> bool {
+        let gives_way = |c: &&Conn| match c.sliced.as_deref() {
+            Some(Sliced::Read(read)) => read.memory() > bytes,
+            sliced => {
+                (matches!(sliced, Some(Sliced::Reply(_))) || c.extras.oversized().is_some_and(|it| it.is_arriving()))
+                    && now.mono.millis_since(c.last_active) >= limits::LINGER_MS
+            }
+        };
+        let Some(conn) = self.conns.iter().filter(gives_way).max_by_key(|c| c.memory()).map(|c| c.id) else {
+            return false;
+        };
+        if let Some(Sliced::Read(read)) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()).map(|it| *it) {
+            let error = self.on_read_refused(conn, read.memory(), now);
+            self.answer_read(conn, *read, Err(error), now, out);
+            self.conns.recount(conn);
+        } else {
+            self.metrics.meet(Limit::ClientMemory);
+            self.abort_for_fault(
+                conn,
+                "it stands still, and its memory is needed (ringkeeper.clientMemoryMb)",
+                now,
+                out,
+            );
+        }
+        true
+    }
+
+    /// Logs the refusal of a read that needs at least `bytes`. Returns the error for the client.
+    pub(super) fn on_read_refused(&mut self, conn: ConnId, bytes: usize, now: Now) -> ErrorCode {
+        self.metrics.meet(Limit::MultiRead);
+        let (bytes_max, Some(c)) = (self.read_bytes_max(), self.conns.get(conn)) else {
+            return ErrorCode::MarshallingError;
+        };
+        if let Some(left_out) = self.fault_log.allow(now.mono) {
+            tracing::warn!(
+                code = "RK4008", peer = %c.peer, session = %c.session, bytes, bytes_max, left_out,
+                "a multiRead or a list is refused for its size: raise ringkeeper.clientMemoryMb, or see \
+                 ringkeeper.withholdKeeperFlags"
+            );
+        }
+        // ClickHouse repeats a request for minutes after MarshallingError. That helps only if others have the memory.
+        let is_hopeless = bytes > bytes_max / 4 * 3 && c.extras.flags_read() == FlagsRead::First;
+        if is_hopeless { ErrorCode::BadArguments } else { ErrorCode::MarshallingError }
+    }
+}
+
+// Changes that come while reads are pending.
+impl Shard {
+    /// As [`Shard::apply_change`].
+    #[cold]
+    #[inline(never)]
+    pub(super) fn apply_change_beside_reads(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
+        for conn in &self.pending_reads {
+            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {
+                read.point.before_change(&self.tree, change);
+            }
+        }
+        self.apply_change(change, zxid, now, out);
+        let (kind, node) = match change {
+            Change::Insert { node, .. } => (EventKind::NodeCreated, node),
+            Change::Remove { node, .. } => (EventKind::NodeDeleted, node),
+            Change::SetData { node, .. } => (EventKind::NodeDataChanged, node),
+            _ => return,
+        };
+        let parent = path::parent(node.path()).and_then(|parent| self.tree.get(parent));
+        let lists = [node, parent.map_or(node, |it| it.znode())].map(|it| self.tree.acl_list(it.acl_id()));
+        for conn in &self.pending_reads {
+            if let Some(c) = self.conns.get_mut(*conn)
+                && let Some(Sliced::Read(read)) = c.sliced.as_deref_mut()
+            {
+                let may_read = lists.map(|list| acl::permits(list, &c.ids, Perms::READ, &self.settings.auth));
+                read.progress.events.on_changed(kind, node.path(), zxid, may_read);
+                self.conns.recount(*conn);
+            }
+        }
     }
 }

@@ -278,6 +278,7 @@ fn boot(
             };
             let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
             shard.linearize_reads(config.has_linearizable_reads());
+            shard.withhold_flags(config.withheld_keeper_flags());
             shard
         })
         .collect();

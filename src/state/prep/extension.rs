@@ -1,4 +1,6 @@
 //! Turns Keeper's writes into ZooKeeper's own transactions, in the form that `extension::Done` describes.
+//!
+//! None needs a right that ClickHouse does not need for the same result with ZooKeeper's operations.
 
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -8,6 +10,7 @@ use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::txn::Txn;
 
 use super::Prep;
+use crate::tree::Node;
 
 /// What the recursive removals of one multi may take.
 #[doc(hidden)]
@@ -44,11 +47,17 @@ impl Prep<'_> {
         };
         let txn = match op {
             Write::Plain(op) => self.prepare_op(op),
+            Write::CheckNotExists { path, version: -1 } => {
+                unless(&[NoNode], self.valid_node(path).and(Err(NodeExists)))
+            }
             Write::CheckNotExists { path, version } => {
                 unless(&[NoNode, BadVersion], self.check(path.clone(), *version).and(Err(NodeExists)))
             }
             Write::CreateIfNotExists(create) if matches!(create.flags, 2 | 3) => Err(BadArguments),
-            Write::CreateIfNotExists(create) => unless(&[NodeExists], self.create(create)),
+            Write::CreateIfNotExists(create) => match self.create(create) {
+                Err(NoAuth) if self.node(&create.path).is_ok() => Ok(Prep::NOTHING),
+                outcome => unless(&[NodeExists], outcome),
+            },
             Write::CheckStat { path, version, stat } => {
                 let txn = self.check(path.clone(), *version)?;
                 if is_like(&self.node(path)?.stat(), stat) { Ok(txn) } else { Err(BadVersion) }
@@ -76,12 +85,14 @@ impl Prep<'_> {
         room: &RemovalRoom,
         txns: &mut Vec<Txn<'_>>,
     ) -> Result<(), ErrorCode> {
-        let mut doomed = vec![self.deletable(path)?];
+        let mut doomed = vec![self.node(path).and_then(|_| self.deletable(path))?];
         let count = doomed[0].descendant_count() + 1;
         if count > limit as usize {
             return Err(ErrorCode::NotEmpty);
         }
-        self.require(&doomed[0], Perms::DELETE)?;
+        let may_empty =
+            |node: &Node<'_>| if node.num_children() > 0 { self.require(node, Perms::DELETE) } else { Ok(()) };
+        may_empty(&doomed[0])?;
         if count > room.count_max.saturating_sub(txns.len()) {
             return Err(ErrorCode::MarshallingError);
         }
@@ -89,7 +100,7 @@ impl Prep<'_> {
         let mut bytes = 0;
         for at in 0..count {
             let node = doomed[at];
-            self.require(&node, Perms::DELETE)?;
+            may_empty(&node)?;
             bytes += node.znode().path_bytes().len();
             if bytes > room.bytes_max {
                 return Err(ErrorCode::MarshallingError);

@@ -15,6 +15,7 @@
 //! | `weight` | the memory that a tree takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
+//! | `read_point` | the tree of one zxid, for a read of many znodes in slices |
 //! | `info` | znodes for the console, in slices |
 //! | `snapshot`, `loader` | the znodes of one moment, for a file or a learner; a tree built from them |
 //! | `acl`, `auth`, `ip` | permissions and identities |
@@ -39,6 +40,7 @@ mod model;
 mod names;
 mod prefetch;
 mod quota;
+mod read_point;
 mod slab;
 mod snapshot;
 mod store;
@@ -53,6 +55,7 @@ pub use listing::Listing;
 pub use loader::TreeLoader;
 pub use prefetch::PREFETCHED;
 pub use quota::{Limits, QuotaView, Usage, is_dead_limit_path};
+pub use read_point::{Children, ReadPoint, Seen};
 pub use snapshot::{SnapshotNode, TreeImage};
 pub use store::{Node, Tree};
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};

@@ -266,13 +266,18 @@ fn remove_tree(shell: &Shell, root: &str, args: &Rm) -> Outcome {
 
 /// `count`: the znodes that the user has agreed to lose.
 fn remove_at_once(client: &Client, root: &str, count: usize) -> Outcome {
-    let deleted = client.delete_tree(root, count).wait();
+    let is_as_agreed = || client.descendant_count(root).wait().is_ok_and(|below| (below as usize) < count);
+    let deleted = client.delete_tree(root, count).wait().map_err(|error| match error {
+        // The server says NotEmpty at its own limits, too.
+        Error::Refused(ErrorCode::NotEmpty) if is_as_agreed() => Error::Refused(ErrorCode::MarshallingError),
+        error => error,
+    });
     let why = match deleted {
         Err(Error::Refused(ErrorCode::NotEmpty)) => "it has grown meanwhile, and nothing is deleted",
         Err(Error::Refused(ErrorCode::MarshallingError)) => {
-            "it is too large for one transaction, and nothing is deleted"
+            "it is too large for one transaction now, and nothing is deleted"
         }
-        Err(Error::Refused(ErrorCode::NoAuth)) => "each of its znodes must allow deleting, and nothing is deleted",
+        Err(Error::Refused(ErrorCode::NoAuth)) => "each parent in it must allow deleting, and nothing is deleted",
         _ => return deleted.at(root),
     };
     deleted.at(root).map_err(|failure| failure.and(why))

@@ -139,8 +139,13 @@ pub const PAGE_ENTRIES_MAX: usize = 10_000;
 #[doc(hidden)]
 pub const ELECTION_HOLD_MS: u64 = 2_000;
 
-/// A multiRead's reply may be as long as this many of the longest frames (`jute.maxbuffer`); beyond it the request
-/// fails with MarshallingError. Clients refuse replies longer than one frame.
+/// A multiRead or one of Keeper's lists, with its reply, however much memory the clients have. Beyond it the request
+/// fails. A frame's length cannot say much more.
+#[doc(hidden)]
+pub const READ_BYTES_MAX: usize = 1 << 30;
+
+/// Without effect: the memory for clients bounds a multiRead.
+#[doc(hidden)]
 pub const MULTI_READ_FRAMES: usize = 16;
 
 /// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next
@@ -159,8 +164,8 @@ pub const SEND_CHUNK_BYTES: usize = 1 << 20;
 /// read.
 pub const OUTSTANDING_BYTES_MAX: usize = 16 << 20;
 
-/// A multiRead's budget beside the bytes of its reply: some hundred thousand names of children. Beyond it the request
-/// fails with MarshallingError.
+/// Without effect: a multiRead is served in slices.
+#[doc(hidden)]
 pub const MULTI_READ_NANOS: u64 = 20_000_000;
 
 /// Messages one shard may have under way to the replica; beyond it the shard stops reading from clients.

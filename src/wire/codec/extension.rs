@@ -295,16 +295,9 @@ impl<'a> Read<'a> {
         })
     }
 
-    /// The operations of a multiRead, each with its number. A page may take many turns, and so must come alone.
-    pub fn decode_multi(mut record: Reader<'a>) -> Result<Vec<(i32, Read<'a>)>, Malformed> {
-        let mut ops = Vec::new();
-        while let Some(code) = request::multi_header(&mut record)? {
-            match Read::decode(code, &mut record)? {
-                Read::Page(_) => ops.push((code, Read::Refused(ErrorCode::BadArguments))),
-                read => ops.push((code, read)),
-            }
-        }
-        Ok(ops)
+    /// The next operation of a multiRead, with its number; `None` behind the last one.
+    pub fn decode_next(r: &mut Reader<'a>) -> Result<Option<(i32, Read<'a>)>, Malformed> {
+        request::multi_header(r)?.map(|code| Ok((code, Read::decode(code, r)?))).transpose()
     }
 }
 

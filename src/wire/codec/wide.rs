@@ -64,6 +64,8 @@ pub struct WideXids {
     asked: VecDeque<i64>,
     /// So much of the output has wide xids already.
     widened: usize,
+    /// The bytes of the last reply that have not been in the output yet.
+    owed: usize,
 }
 
 fn narrowed(xid: i64) -> i32 {
@@ -114,8 +116,11 @@ impl WideXids {
         self.widened = output.len();
     }
 
-    /// Gives wide xids to the frames that have been appended to `output` since the last call.
+    /// Gives wide xids to the frames that have been appended to `output` since the last call. The last may be incomplete
+    /// behind its xid.
     pub fn widen(&mut self, output: &mut Vec<u8>) {
+        let continued = self.owed.min(output.len().saturating_sub(self.widened));
+        (self.owed, self.widened) = (self.owed - continued, self.widened + continued);
         if output.len() <= self.widened {
             return;
         }
@@ -126,7 +131,8 @@ impl WideXids {
             let asked = (xid >= 0).then(|| self.asked.iter().position(|asked| narrowed(*asked) == xid)).flatten();
             let xid = asked.and_then(|at| self.asked.remove(at)).unwrap_or(xid.into());
             let record;
-            (record, rest) = tail.split_at(length as usize - 4);
+            (record, rest) = tail.split_at(tail.len().min(length as usize - 4));
+            self.owed = length as usize - 4 - record.len();
             output.extend_from_slice(&(length + MORE as u32).to_be_bytes());
             output.extend_from_slice(&xid.to_be_bytes());
             output.extend_from_slice(record);

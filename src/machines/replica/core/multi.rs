@@ -36,7 +36,7 @@ impl Core {
         let mut txns = Vec::with_capacity(ops.len());
         // The size is checked after each operation: its transaction may be many times longer than its request.
         let (mut bytes, bytes_max) = (0, self.settings.record_bytes_max);
-        let (mut failed, mut has_removal) = (None, false);
+        let (mut failed, mut removal) = (None, None);
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
         let (weight_max, mut outgrown) = (self.weight_max(), None);
         'ops: for (at, op) in ops.iter().enumerate() {
@@ -46,7 +46,9 @@ impl Core {
                 failed = Some((at, code));
                 break;
             }
-            has_removal |= txns.len() > before + 1;
+            if txns.len() > before + 1 {
+                removal = Some(at);
+            }
             for txn in &txns[before..] {
                 bytes += txn.slot_bytes();
                 if bytes > bytes_max {
@@ -58,6 +60,9 @@ impl Core {
             }
             outgrown = (self.weight() > weight_max).then(|| outgrown.unwrap_or(at));
         }
+        if let Some(at) = removal.filter(|_| bytes + Txn::Multi(Vec::new()).entry_bytes() > bytes_max) {
+            (failed, bytes) = (Some((at, ErrorCode::MarshallingError)), 0);
+        }
         if let Some(at) = outgrown.filter(|_| failed.is_none() && bytes <= bytes_max) {
             failed = Some((at, self.on_tree_full(submit.session, now)));
         }
@@ -67,13 +72,16 @@ impl Core {
                 ErrorCode::ThrottledOp => self.telemetry.metrics.meet(Limit::Multi),
                 _ => {}
             }
+            // ClickHouse removes a subtree in pieces after NotEmpty, and after no other error.
+            let is_too_large = matches!(code, ErrorCode::MarshallingError | ErrorCode::ThrottledOp);
+            let code = if is_too_large { ErrorCode::NotEmpty } else { code };
             changes.clear();
             slots.clear();
             encode_failed_slots(&mut slots, at, code, ops.len());
             // The slots before the one that failed keep their operation in the log, as Apache has it. A learner tells
             // by their number which one has failed.
             txns.truncate(at);
-            if has_removal {
+            if removal.is_some() {
                 // Its paths may be far longer than the request.
                 txns.fill(Txn::Check { path: "/".into(), version: 0 });
             }

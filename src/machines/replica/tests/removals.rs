@@ -1,7 +1,7 @@
 //! Recursive removals that come faster than they are committed.
 
 use ringkeeper_state::mail::Body;
-use ringkeeper_wire::base::ErrorCode::{self, NoNode, ThrottledOp};
+use ringkeeper_wire::base::ErrorCode::{self, NoNode, NotEmpty};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::extension::{Done, Extension, Write};
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
@@ -51,7 +51,7 @@ fn the_work_between_two_commits_is_bounded_and_one_session_cannot_take_it_all() 
         }
         members.run_until_idle();
         let told = clients.map(|client| errors(&mut members, client.0));
-        assert_eq!(told, [vec![NoNode, ThrottledOp, NoNode], vec![NoNode], vec![NoNode], vec![ThrottledOp]]);
+        assert_eq!(told, [vec![NoNode, NotEmpty, NoNode], vec![NoNode], vec![NoNode], vec![NotEmpty]]);
     }
 }
 
@@ -65,5 +65,5 @@ fn a_long_name_counts_as_many_znodes() {
     members.answers(FOLLOWER, client.0);
     (2..5).for_each(|xid| members.submit(FOLLOWER, client, xid, OpCode::Multi, in_vain("/t")));
     members.run_until_idle();
-    assert_eq!(errors(&mut members, client.0), [NoNode, NoNode, ThrottledOp]);
+    assert_eq!(errors(&mut members, client.0), [NoNode, NoNode, NotEmpty]);
 }

@@ -1,7 +1,7 @@
 //! The work that one client may cause in a turn, measured in served requests.
 
 use ringkeeper_state::mail::ToReplica;
-use ringkeeper_wire::base::{SessionId, limits};
+use ringkeeper_wire::base::SessionId;
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
@@ -93,27 +93,4 @@ fn a_deferred_client_touches_its_session() {
             matches!(&rig.mail()[..], [ToReplica::Heard { sessions, .. }] if sessions[..] == [(session, rig.now.mono)])
         );
     }
-}
-
-#[test]
-fn a_multi_read_that_multiplies_its_bytes_is_refused() {
-    let mut rig = Rig::new();
-    let conn = rig.connect();
-    rig.commit(&create("/big", &vec![b'x'; 1_000_000]));
-    let reads = |count: usize| {
-        request(1, OpCode::MultiRead, |w| {
-            for _ in 0..count {
-                ringkeeper_wire::codec::reply::multi_header(w, OpCode::GetData.code(), -1);
-                w.string("/big");
-                w.bool(false);
-            }
-            ringkeeper_wire::codec::reply::multi_end(w);
-        })
-    };
-    rig.send(conn, &reads(limits::MULTI_READ_FRAMES - 1));
-    let output = rig.output(conn);
-    assert!(output.len() > 15_000_000 && heads(&output) == [(1, 0)]);
-    rig.send(conn, &reads(1900));
-    assert_eq!(heads(&rig.output(conn)), [(1, -5)]);
-    assert!(!rig.is_closed(conn));
 }

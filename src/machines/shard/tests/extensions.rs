@@ -59,6 +59,19 @@ fn a_barrier_that_the_replica_has_dropped_holds_up_no_later_one() {
     }
 }
 
+#[test]
+fn an_oversized_multi_read_waits_for_a_barrier() {
+    let mut rig = member();
+    rig.shard.linearize_reads(true);
+    let conn = rig.connect();
+    let read = super::long_reads::repeated("/none", 60_000);
+    rig.send(conn, &read[..100]);
+    assert_eq!(barriers(&mut rig), [Xid(1)]);
+    confirm(&mut rig, Xid(1));
+    rig.send(conn, &[&read[100..], &exists(2, "/", false)].concat());
+    assert_eq!((heads(&rig.output(conn)), barriers(&mut rig)), (vec![(1, 0)], vec![Xid(2)]));
+}
+
 fn ask_for_page(rig: &mut Rig, conn: ConnId, after: &str) {
     let page = Page { path: "/p".into(), after: after.into(), limit: 3, details: Details { stat: true, data: false } };
     let request = raw_request(1, Extension::ChildrenPage.code(), |w| page.encode(w));

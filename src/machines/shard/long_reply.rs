@@ -1,0 +1,131 @@
+//! A reply of any length. It is built in pieces, and goes into its connection's output as fast as the client reads. So no
+//! turn copies all of it.
+
+use std::collections::VecDeque;
+
+use ringkeeper_state::tree::Znode;
+use ringkeeper_wire::codec::Writer;
+
+/// About so many bytes are allocated together, and given to a connection in one slice.
+pub const PIECE_BYTES: usize = 256 << 10;
+
+/// A value of this length is not copied before it is sent.
+const SHARED_BYTES_MIN: usize = 1024;
+
+#[derive(Debug)]
+enum Piece {
+    Bytes(Vec<u8>),
+    Value(Znode),
+}
+
+impl Piece {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Piece::Bytes(bytes) => bytes,
+            Piece::Value(znode) => znode.data().unwrap_or_default(),
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Pieces {
+    closed: VecDeque<Piece>,
+    closed_bytes: usize,
+    /// The bytes of the first piece that have been moved out.
+    moved: usize,
+    open: Vec<u8>,
+}
+
+impl From<Vec<u8>> for Pieces {
+    fn from(bytes: Vec<u8>) -> Pieces {
+        let mut pieces = Pieces::default();
+        pieces.push(Piece::Bytes(bytes));
+        pieces
+    }
+}
+
+impl Pieces {
+    /// Shared values count, because the tree may drop them at any time. So does all of a piece that is partly moved.
+    pub fn len(&self) -> usize {
+        self.closed_bytes + self.open.len()
+    }
+
+    #[inline]
+    pub fn writer(&mut self) -> Writer<'_> {
+        if self.open.len() >= PIECE_BYTES {
+            self.close();
+        }
+        Writer(&mut self.open)
+    }
+
+    /// Writes the znode's value as a buffer. Returns how many bytes were copied.
+    pub fn value(&mut self, znode: &Znode) -> usize {
+        if znode.data_len() < SHARED_BYTES_MIN.max(znode.path_bytes().len()) {
+            self.writer().buffer(znode.data());
+            return znode.data_len();
+        }
+        self.writer().i32(znode.data_len() as i32);
+        self.close();
+        self.push(Piece::Value(znode.clone()));
+        0
+    }
+
+    pub fn append(&mut self, other: Pieces) {
+        if !other.closed.is_empty() {
+            self.close();
+            self.closed.extend(other.closed);
+            self.closed_bytes += other.closed_bytes;
+        }
+        self.writer().0.extend_from_slice(&other.open);
+    }
+
+    fn close(&mut self) {
+        self.push(Piece::Bytes(self.open.clone()));
+        self.open.clear();
+    }
+
+    fn push(&mut self, piece: Piece) {
+        self.closed_bytes += piece.bytes().len();
+        self.closed.push_back(piece);
+    }
+
+    /// Moves about [`PIECE_BYTES`] from the front to `output`. Returns whether those were the last.
+    fn move_to(&mut self, output: &mut Vec<u8>) -> bool {
+        let end = output.len() + PIECE_BYTES;
+        while let Some(piece) = self.closed.front() {
+            let (rest, room) = (&piece.bytes()[self.moved..], end - output.len());
+            output.extend_from_slice(&rest[..rest.len().min(room)]);
+            if rest.len() > room {
+                self.moved += room;
+                return false;
+            }
+            (self.closed_bytes, self.moved) = (self.closed_bytes - piece.bytes().len(), 0);
+            self.closed.pop_front();
+        }
+        output.append(&mut self.open);
+        true
+    }
+}
+
+/// The rest of a reply that is whole.
+#[derive(Debug)]
+pub struct LongReply {
+    pub rest: Pieces,
+    /// Events of changes that the reply does not show.
+    pub events: Vec<u8>,
+}
+
+impl LongReply {
+    pub fn memory(&self) -> usize {
+        self.rest.len() + self.events.capacity()
+    }
+
+    /// Gives `output` the next piece. Returns the reply if it has more.
+    pub fn send_piece(mut self, output: &mut Vec<u8>) -> Option<LongReply> {
+        if !self.rest.move_to(output) {
+            return Some(self);
+        }
+        output.extend_from_slice(&self.events);
+        None
+    }
+}

@@ -1,0 +1,133 @@
+//! Requests that are longer than `jute.maxbuffer`. ZooKeeper closes the connection at each (parity W-02).
+//!
+//! A multiRead is taken all the same, if it fits into the memory for clients. So `/keeper/max_request_size` names no
+//! limit, and a client that has read Keeper's flags gets an error for any other request, and keeps its connection.
+
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::RequestHeader;
+use ringkeeper_wire::codec::{Malformed, Reader};
+
+use super::announced::FlagsRead;
+use super::{Effects, Shard, budget};
+
+const HEAD_BYTES: usize = LENGTH_BYTES + RequestHeader::BYTES;
+
+/// A request that is arriving, or a whole multiRead whose header waits in the connection's queue.
+#[derive(Debug)]
+pub struct Oversized {
+    header: RequestHeader,
+    /// Empty if the request is refused.
+    pub record: Vec<u8>,
+    missing_bytes: usize,
+    refusal: Option<ErrorCode>,
+}
+
+impl Oversized {
+    pub fn is_arriving(&self) -> bool {
+        self.missing_bytes > 0
+    }
+}
+
+/// The header of the frame that `bytes` begin with, and the length of its record, if it has one.
+pub fn head_of(bytes: &[u8]) -> Option<(RequestHeader, usize)> {
+    let reader = &mut Reader::new(bytes);
+    let length = usize::try_from(reader.i32().ok()?).ok().filter(|length| *length > RequestHeader::BYTES)?;
+    Some((RequestHeader::decode(reader).ok()?, length - RequestHeader::BYTES))
+}
+
+impl Shard {
+    /// `bytes` begin with a length that no usual frame may have. Returns how many of them were used.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn begin_oversized(
+        &mut self,
+        conn: ConnId,
+        bytes: &[u8],
+        fault: Malformed,
+        now: Now,
+        out: &mut Effects,
+    ) -> usize {
+        let Some(c) = self.conns.get(conn) else { return 0 };
+        let knows_flags = c.extras.flags_read() != FlagsRead::Never;
+        if knows_flags && bytes.len() < HEAD_BYTES && bytes[0] < 0x80 {
+            return 0;
+        }
+        let is_read = |header: &RequestHeader| header.op == OpCode::MultiRead.code();
+        let head =
+            head_of(bytes).filter(|(header, _)| (knows_flags || is_read(header)) && self.settings.admits(&c.ids));
+        let Some((header, length)) = head else {
+            self.close_for_fault(conn, fault.0, now, out);
+            return 0;
+        };
+        let refusal = if is_read(&header) {
+            (length > self.read_bytes_max()).then(|| self.on_read_refused(conn, length, now))
+        } else {
+            self.metrics.count(Counter::LargeRequestsRejected);
+            if let Some(left_out) = self.fault_log.allow(now.mono) {
+                tracing::warn!(
+                    code = "RK4006", peer = %c.peer, session = %c.session, bytes = length, left_out,
+                    "a client's request is refused: it is longer than jute.maxbuffer"
+                );
+            }
+            Some(ErrorCode::BadArguments)
+        };
+        let request = Oversized { header, record: Vec::new(), missing_bytes: length, refusal };
+        HEAD_BYTES + self.receive_oversized(conn, request, &bytes[HEAD_BYTES..], now, out)
+    }
+
+    /// Takes the next bytes of a request that is arriving, and returns how many. `None` if there is no such request.
+    #[inline(never)]
+    pub(super) fn continue_oversized(
+        &mut self,
+        conn: ConnId,
+        bytes: &[u8],
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<usize> {
+        let request = self.conns.get_mut(conn)?.extras.used().oversized.take_if(|it| it.is_arriving())?;
+        let used = self.receive_oversized(conn, request, bytes, now, out);
+        self.on_taken(conn, (used, bytes.len()), None, out);
+        Some(used)
+    }
+
+    fn receive_oversized(
+        &mut self,
+        conn: ConnId,
+        mut request: Oversized,
+        bytes: &[u8],
+        now: Now,
+        out: &mut Effects,
+    ) -> usize {
+        let used = bytes.len().min(request.missing_bytes);
+        let length = request.record.len() + used;
+        request.missing_bytes -= used;
+        self.budget.charge(budget::bytes(used));
+        match request.refusal {
+            Some(_) => {}
+            None if self.make_room_for_read(conn, length, now, out) => request.record.extend_from_slice(&bytes[..used]),
+            None => (request.record, request.refusal) = (Vec::new(), Some(self.on_read_refused(conn, length, now))),
+        }
+        let Oversized { header, refusal, missing_bytes, .. } = request;
+        let Some(c) = self.conns.get_mut(conn) else { return used };
+        // The client's pings wait behind this request.
+        self.touches.touch(c, &self.lease, now.mono);
+        c.extras.used().oversized = (missing_bytes > 0 || refusal.is_none()).then_some(request);
+        if missing_bytes > 0 {
+            return used;
+        }
+        c.stats.received += 1;
+        self.stats.received += 1;
+        match refusal {
+            Some(error) => self.refuse(conn, header.xid, error, out),
+            None => {
+                let payload = [header.xid.0, header.op].map(i32::to_be_bytes);
+                self.enqueue_local(conn, Some(OpCode::MultiRead), payload.as_flattened(), now);
+            }
+        }
+        self.defer(conn);
+        used
+    }
+}

@@ -1,0 +1,368 @@
+//! The results of a multiRead or of one of Keeper's lists. The work can stop behind any znode, and go on in a later turn.
+
+use std::collections::VecDeque;
+
+use ringkeeper_state::mail::metrics::Metrics;
+use ringkeeper_state::tree::{Children, ReadPoint, Seen};
+use ringkeeper_state::watch::{Mode, WatchTable};
+use ringkeeper_wire::base::{ConnId, ErrorCode, SessionId, Stat, path};
+use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, UNKNOWN_OPTIONS};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::{Malformed, Reader, reply};
+
+use super::allowance::AllowanceShare;
+use super::announced::{Announcements, FlagsRead};
+use super::budget::{self, Cost, ENTRY, WATCH};
+use super::later_events::LaterEvents;
+use super::long_reply::Pieces;
+use super::pages::{Child, write_list};
+use super::serve::{View, key};
+
+/// A child counts as at least so many bytes of a reply, also if a filter leaves it out. That bounds the work.
+const CHILD_BYTES_MIN: usize = 16;
+
+/// How far a request has come.
+#[derive(Debug, Default)]
+pub struct Progress {
+    stage: Stage,
+    /// Where the next operation begins in the record of a multiRead.
+    at: usize,
+    /// The number of the present operation of a multiRead, until the header of its result is written.
+    code: Option<i32>,
+    has_keepers_ops: bool,
+    has_failure: bool,
+    /// The children that this stage has met.
+    child_count: usize,
+    list: Option<OpenList>,
+    pub reply: Pieces,
+    pub events: LaterEvents,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum Stage {
+    /// The request is one read.
+    #[default]
+    Single,
+    /// A multiRead is decoded to its end before it sets any watch.
+    Checking,
+    Answering,
+}
+
+#[derive(Debug)]
+enum OpenList {
+    /// All names, straight into the reply, and then the parent's stat if the form has it.
+    Names(Children, Option<Stat>),
+    Chosen(Box<ChosenChildren>),
+    Subtree(Box<Subtree>),
+}
+
+/// A list with a filter, a limit, stats or data.
+#[derive(Debug)]
+struct ChosenChildren {
+    list: List<'static>,
+    parent: Stat,
+    children: Children,
+    count: usize,
+    /// Names, stats and data.
+    columns: [Pieces; 3],
+}
+
+#[derive(Debug)]
+struct Subtree {
+    parents: VecDeque<Children>,
+    limit: usize,
+    count: usize,
+    paths: Pieces,
+}
+
+impl Progress {
+    pub fn new(stage: Stage) -> Progress {
+        Progress { stage, ..Progress::default() }
+    }
+
+    pub fn reply_bytes(&self) -> usize {
+        self.reply.len()
+            + match &self.list {
+                None | Some(OpenList::Names(..)) => 0,
+                Some(OpenList::Chosen(chosen)) => chosen.columns.iter().map(Pieces::len).sum(),
+                Some(OpenList::Subtree(subtree)) => subtree.paths.len() + subtree.parents.len() * size_of::<Children>(),
+            }
+    }
+
+    /// The length of the reply so far, as it counts for the limit.
+    pub fn counted_bytes(&self) -> usize {
+        self.reply_bytes().max(self.child_count * CHILD_BYTES_MIN)
+    }
+}
+
+/// One slice of the work.
+pub struct Reading<'a> {
+    pub progress: &'a mut Progress,
+    pub point: &'a ReadPoint,
+    pub view: View<'a>,
+    pub announcements: Announcements,
+    pub conn: ConnId,
+    pub flags_read: FlagsRead,
+    pub watches: &'a mut WatchTable,
+    pub allowance: &'a AllowanceShare,
+    pub metrics: &'a mut Metrics,
+    pub cost: Cost,
+    pub cost_max: Cost,
+}
+
+pub fn error_of(malformed: Malformed) -> ErrorCode {
+    if malformed == UNKNOWN_OPTIONS { ErrorCode::Unimplemented } else { ErrorCode::MarshallingError }
+}
+
+impl<'a> Reading<'a> {
+    /// Goes on until the slice ends. `record`: all of a multiRead's. Returns whether the reply is whole.
+    ///
+    /// Errors: that of the whole request.
+    pub fn advance(&mut self, record: &Reader<'_>) -> Result<bool, ErrorCode> {
+        while self.cost < self.cost_max {
+            let outcome = match (self.progress.list.take(), self.progress.stage) {
+                (Some(list), _) => self.continue_list(list).map(|rest| self.progress.list = rest),
+                (None, Stage::Single) => return Ok(true),
+                (None, Stage::Checking) => self.next_op(record).map(|op| self.check(op)),
+                (None, Stage::Answering) => {
+                    let Some((code, read)) = self.next_op(record)? else {
+                        reply::multi_end(&mut self.progress.reply.writer());
+                        return Ok(true);
+                    };
+                    Extension::from_i32(code).into_iter().for_each(|extension| self.metrics.count_extra(extension));
+                    self.progress.code = Some(code);
+                    self.begin(&read)
+                }
+            };
+            outcome.or_else(|error| self.fail(error))?;
+        }
+        Ok(false)
+    }
+
+    fn next_op<'r>(&mut self, record: &Reader<'r>) -> Result<Option<(i32, Read<'r>)>, ErrorCode> {
+        let mut rest = record.clone();
+        let op = rest.take(self.progress.at).and_then(|_| Read::decode_next(&mut rest)).map_err(error_of)?;
+        let end = record.rest().len() - rest.rest().len();
+        self.cost += budget::bytes(end - std::mem::replace(&mut self.progress.at, end));
+        Ok(op)
+    }
+
+    /// Counts the children to be listed, so that a request for far too many is refused before the work.
+    fn check(&mut self, op: Option<(i32, Read<'_>)>) {
+        let Some((code, read)) = op else {
+            (self.progress.stage, self.progress.at, self.progress.child_count) = (Stage::Answering, 0, 0);
+            return;
+        };
+        self.progress.has_keepers_ops |= !matches!(OpCode::from_i32(code), Some(OpCode::GetData | OpCode::GetChildren));
+        if let Read::List(list) = read {
+            self.cost += ENTRY;
+            let count = self.readable(&list.path).map_or(0, |parent| parent.stat.num_children as usize);
+            self.progress.child_count += count.min(list.limit);
+        }
+    }
+
+    /// ZooKeeper's clients and ClickHouse each fail at the other's form of an error.
+    fn answers_as_keeper(&self) -> bool {
+        self.flags_read == FlagsRead::First || self.progress.has_keepers_ops
+    }
+
+    /// Each read of a multiRead fails alone (parity MU-08, MU-11). Errors: that of the whole request.
+    pub fn fail(&mut self, error: ErrorCode) -> Result<(), ErrorCode> {
+        // ClickHouse takes NoAuth here for a passing fault, and repeats the request for minutes.
+        let is_denied = error == ErrorCode::NoAuth && self.flags_read == FlagsRead::First;
+        let error = if is_denied { ErrorCode::AuthFailed } else { error };
+        let code = self.progress.code.take().ok_or(error)?;
+        // It heeds only the first error, and would take a forbidden znode behind a missing one for an empty one.
+        if std::mem::replace(&mut self.progress.has_failure, true) && is_denied {
+            return Err(error);
+        }
+        let as_keeper = self.answers_as_keeper();
+        let w = &mut self.progress.reply.writer();
+        reply::multi_header(w, if as_keeper { code } else { OpCode::Error.code() }, error.code());
+        (!as_keeper).then(|| w.i32(error.code()));
+        Ok(())
+    }
+
+    /// The present read cannot fail any more. Returns the place for its result.
+    fn succeed(&mut self) -> &mut Pieces {
+        if let Some(code) = self.progress.code.take() {
+            reply::multi_header(&mut self.progress.reply.writer(), code, 0);
+        }
+        &mut self.progress.reply
+    }
+
+    fn arm(&mut self, is_wanted: bool, path: &str, mode: Mode) -> Result<(), ErrorCode> {
+        // ZooKeeper ignores the flag in a multiRead (parity MU-05), but a client that has seen MULTI_WATCHES relies on it.
+        let is_zookeepers = self.flags_read == FlagsRead::Never && !self.answers_as_keeper();
+        if !is_wanted || is_zookeepers && self.progress.stage != Stage::Single {
+            return Ok(());
+        }
+        self.cost += WATCH;
+        if self.progress.events.fire_late(key(path), mode) {
+            return Ok(());
+        }
+        self.allowance.arm(self.watches, self.metrics, self.conn, key(path), mode)
+    }
+
+    fn readable(&self, path: &str) -> Result<Seen<'a>, ErrorCode> {
+        let seen = self.point.get(self.view.tree, path).ok_or(ErrorCode::NoNode)?;
+        if self.view.may_read_seen(&seen) { Ok(seen) } else { Err(ErrorCode::NoAuth) }
+    }
+
+    /// Answers one read, or opens its list.
+    pub fn begin(&mut self, read: &Read<'_>) -> Result<(), ErrorCode> {
+        self.cost += ENTRY;
+        match read {
+            Read::Exists { path, watch } => self.znode(path, *watch, false),
+            Read::GetData { path, watch } => self.znode(path, *watch, true),
+            Read::List(list) => match (self.readable(&list.path), Announcements::children(&list.path)) {
+                // A recursive deletion by a ZooKeeper client must not find children below a znode that does not exist.
+                (Err(ErrorCode::NoNode), Some(paths)) if paths.is_empty() || self.flags_read != FlagsRead::Never => {
+                    self.list_announced(list, paths)
+                }
+                (parent, _) => self.open_list(list, &parent?),
+            },
+            Read::ListRecursive { path, limit } => {
+                let parents = [self.readable(path)?.children()].into();
+                let subtree = Subtree { parents, limit: *limit as usize, count: 0, paths: Pieces::default() };
+                self.progress.list = Some(OpenList::Subtree(Box::new(subtree)));
+                Ok(())
+            }
+            // It may have to wait for an index, and so must come alone.
+            Read::Page(_) => Err(ErrorCode::BadArguments),
+            Read::Refused(error) => Err(*error),
+        }
+    }
+
+    fn znode(&mut self, path: &str, watch: bool, with_data: bool) -> Result<(), ErrorCode> {
+        let seen = self.readable(path);
+        let is_missing = matches!(seen, Err(ErrorCode::NoNode));
+        let announced = is_missing.then(|| self.announcements.get(path)).flatten();
+        let is_awaited = !with_data && is_missing && path::is_valid(path);
+        self.arm(watch && (seen.is_ok() || announced.is_some() || is_awaited), path, Mode::Data)?;
+        if let Some((data, stat)) = announced {
+            let mut w = self.succeed().writer();
+            with_data.then(|| w.buffer(Some(&data)));
+            w.stat(&stat);
+            return Ok(());
+        }
+        let (seen, result) = (seen?, self.succeed());
+        let copied = if with_data { result.value(seen.znode) } else { 0 };
+        result.writer().stat(&seen.stat);
+        self.cost += budget::bytes(copied);
+        Ok(())
+    }
+
+    fn list_announced(&mut self, list: &List<'_>, paths: &[&str]) -> Result<(), ErrorCode> {
+        self.arm(list.watch, &list.path, Mode::Child)?;
+        self.cost += paths.len() as Cost * ENTRY;
+        let listed = paths.iter().filter(|_| list.filter != Filter::Ephemeral);
+        let znodes: Vec<_> = listed.filter_map(|path| Some((*path, self.announcements.get(path)?))).collect();
+        let children: Vec<_> = (znodes.iter().take(list.limit))
+            .map(|(path, (data, stat))| Child { name: &path[list.path.len() + 1..], shown: Some((*stat, Some(data))) })
+            .collect();
+        let parent = Stat { num_children: paths.len() as i32, ..Stat::default() };
+        let more = children.len() < znodes.len();
+        write_list(&mut self.succeed().writer(), &children, &parent, (list.form, list.details), more);
+        Ok(())
+    }
+
+    fn open_list(&mut self, list: &List<'_>, parent: &Seen<'_>) -> Result<(), ErrorCode> {
+        let (children, parent) = (parent.children(), parent.stat);
+        self.progress.list = Some(if list.filter == Filter::All && list.form <= ListForm::ParentStat {
+            self.arm(list.watch, &list.path, Mode::Child)?;
+            self.succeed().writer().i32(parent.num_children);
+            OpenList::Names(children, (list.form == ListForm::ParentStat).then_some(parent))
+        } else {
+            let list = List { path: list.path.to_string().into(), ..*list };
+            OpenList::Chosen(Box::new(ChosenChildren { list, parent, children, count: 0, columns: Default::default() }))
+        });
+        Ok(())
+    }
+
+    /// Returns the list if the slice has ended before it.
+    fn continue_list(&mut self, mut list: OpenList) -> Result<Option<OpenList>, ErrorCode> {
+        while self.cost < self.cost_max {
+            let copied = match &mut list {
+                OpenList::Names(children, parent) => self.next_name(children, parent.as_ref()),
+                OpenList::Chosen(chosen) => self.next_chosen(chosen)?,
+                OpenList::Subtree(subtree) => self.next_below(subtree),
+            };
+            let Some(copied) = copied else { return Ok(None) };
+            self.cost += ENTRY + budget::bytes(copied);
+            self.progress.child_count += 1;
+        }
+        Ok(Some(list))
+    }
+
+    // Each of these takes one child, and returns the bytes that it has copied. `None`: it has finished the result.
+
+    fn next_name(&mut self, children: &mut Children, parent: Option<&Stat>) -> Option<usize> {
+        let (name, mut w) = (self.point.next_name(self.view.tree, children), self.progress.reply.writer());
+        match name {
+            Some(_) => w.buffer(name),
+            None => parent.into_iter().for_each(|stat| w.stat(stat)),
+        }
+        name.map(<[u8]>::len)
+    }
+
+    fn next_chosen(&mut self, chosen: &mut ChosenChildren) -> Result<Option<usize>, ErrorCode> {
+        let ChosenChildren { list, children, count, columns: [names, stats, data], .. } = chosen;
+        let Some((name, child)) = self.point.next_child(self.view.tree, children) else {
+            return self.finish_chosen(chosen, false).map(|()| None);
+        };
+        if (list.filter != Filter::All || list.details != Details::default()) && !self.view.may_read_seen(&child) {
+            return Err(ErrorCode::NoAuth);
+        }
+        let is_ephemeral = child.stat.ephemeral_owner != SessionId::NONE;
+        if list.filter != Filter::All && is_ephemeral != (list.filter == Filter::Ephemeral) {
+            return Ok(Some(0));
+        }
+        if *count == list.limit {
+            return self.finish_chosen(chosen, true).map(|()| None);
+        }
+        *count += 1;
+        names.writer().buffer(Some(name));
+        list.details.stat.then(|| stats.writer().stat(&child.stat));
+        Ok(Some(name.len() + if list.details.data { data.value(child.znode) } else { 0 }))
+    }
+
+    fn finish_chosen(&mut self, chosen: &mut ChosenChildren, more: bool) -> Result<(), ErrorCode> {
+        let ([names, stats, data], list) = (std::mem::take(&mut chosen.columns), &chosen.list);
+        self.arm(list.watch, &list.path, Mode::Child)?;
+        let result = self.succeed();
+        vector(result, chosen.count, names);
+        result.writer().stat(&chosen.parent);
+        if list.form >= ListForm::Details {
+            vector(result, if list.details.stat { chosen.count } else { 0 }, stats);
+            vector(result, if list.details.data { chosen.count } else { 0 }, data);
+        }
+        (list.form == ListForm::More).then(|| result.writer().bool(more));
+        Ok(())
+    }
+
+    /// Breadth first, without the branches that may not be read.
+    fn next_below(&mut self, subtree: &mut Subtree) -> Option<usize> {
+        let Subtree { parents, limit, count, paths } = subtree;
+        let Some(children) = parents.front_mut().filter(|_| count < limit) else {
+            vector(self.succeed(), *count, std::mem::take(paths));
+            return None;
+        };
+        match self.point.next_child(self.view.tree, children) {
+            Some((_, child)) if self.view.may_read_seen(&child) => {
+                *count += 1;
+                paths.writer().buffer(Some(child.znode.path_bytes()));
+                parents.extend((child.stat.num_children > 0).then(|| child.children()));
+                return Some(child.znode.path_bytes().len());
+            }
+            Some(_) => {}
+            None => _ = parents.pop_front(),
+        }
+        Some(0)
+    }
+}
+
+fn vector(result: &mut Pieces, count: usize, items: Pieces) {
+    result.writer().i32(count as i32);
+    result.append(items);
+}

@@ -1,0 +1,121 @@
+//! The tree of one zxid, for a read that takes several turns. Nothing is copied in advance: a znode is saved just before
+//! its first change, and all others are read from the tree itself.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_wire::base::{Acl, AclList, Stat, path};
+
+use super::change::Change;
+use super::slab::NIL;
+use super::store::{Tree, name_start};
+use super::znode::Znode;
+
+#[derive(Debug, Default)]
+pub struct ReadPoint {
+    /// By slot.
+    saved: BTreeMap<u32, Saved>,
+    /// The paths that were created or deleted since, with the slots that they had.
+    slots: BTreeMap<Box<str>, Option<u32>>,
+    bytes: usize,
+}
+
+#[derive(Debug)]
+struct Saved {
+    znode: Znode,
+    stat: Stat,
+    acl: AclList,
+    first_child: u32,
+    next: u32,
+}
+
+/// A znode as it was at a [`ReadPoint`].
+#[derive(Clone, Copy)]
+pub struct Seen<'a> {
+    pub znode: &'a Znode,
+    pub stat: Stat,
+    pub acl: &'a [Acl],
+    first_child: u32,
+}
+
+/// The children of a znode that are still to be read, the newest first.
+#[derive(Clone, Copy, Debug)]
+pub struct Children {
+    next: u32,
+    name_start: usize,
+}
+
+impl Seen<'_> {
+    pub fn children(&self) -> Children {
+        Children { next: self.first_child, name_start: name_start(self.znode) }
+    }
+}
+
+impl ReadPoint {
+    /// Must be called before the tree absorbs the change.
+    pub fn before_change(&mut self, tree: &Tree, change: &Change) {
+        match change {
+            Change::Insert { node, .. } | Change::Remove { node, .. } => {
+                let slot = tree.slot_of(node.path());
+                self.slots.entry(node.path().into()).or_insert_with(|| {
+                    self.bytes += size_of::<Saved>() + node.path_bytes().len();
+                    slot
+                });
+                let parent = path::parent(node.path()).and_then(|parent| tree.slot_of(parent));
+                let sibling = slot.map(|slot| tree.slab.at(slot).prev).filter(|prev| *prev != NIL);
+                [slot, parent, sibling].into_iter().flatten().for_each(|slot| self.save(tree, slot));
+            }
+            Change::SetData { node, .. } | Change::SetAcl { node } | Change::Usage { node } => {
+                tree.slot_of(node.path()).into_iter().for_each(|slot| self.save(tree, slot));
+            }
+            Change::DefineAcl { .. }
+            | Change::ForgetAcl { .. }
+            | Change::Share(_)
+            | Change::SessionOpened { .. }
+            | Change::SessionClosed { .. } => {}
+        }
+    }
+
+    fn save(&mut self, tree: &Tree, slot: u32) {
+        self.saved.entry(slot).or_insert_with(|| {
+            let (node, next) = (tree.node_at(slot), tree.slab.at(slot).next);
+            self.bytes += 2 * size_of::<Saved>() + node.znode().content().len();
+            let acl = tree.acl_list(node.acl_id()).clone();
+            Saved { znode: node.znode().clone(), stat: node.stat(), acl, first_child: node.first_child(), next }
+        });
+    }
+
+    /// The memory of what is saved, in bytes.
+    pub fn memory(&self) -> usize {
+        self.bytes
+    }
+
+    pub fn get<'a>(&'a self, tree: &'a Tree, path: &str) -> Option<Seen<'a>> {
+        self.slots.get(path).copied().unwrap_or_else(|| tree.slot_of(path)).map(|slot| self.at(tree, slot))
+    }
+
+    fn at<'a>(&'a self, tree: &'a Tree, slot: u32) -> Seen<'a> {
+        if let Some(Saved { znode, stat, acl, first_child, .. }) = self.saved.get(&slot) {
+            return Seen { znode, stat: *stat, acl, first_child: *first_child };
+        }
+        let node = tree.node_at(slot);
+        Seen { znode: node.znode(), stat: node.stat(), acl: node.acl(), first_child: node.first_child() }
+    }
+
+    /// Takes the next child, and returns its name.
+    #[inline]
+    pub fn next_name<'a>(&'a self, tree: &'a Tree, children: &mut Children) -> Option<&'a [u8]> {
+        let slot = Some(children.next).filter(|slot| *slot != NIL)?;
+        let (znode, next) = match self.saved.get(&slot) {
+            Some(saved) => (&saved.znode, saved.next),
+            None => (tree.slab.at(slot).znode(), tree.slab.at(slot).next),
+        };
+        children.next = next;
+        Some(&znode.path_bytes()[children.name_start..])
+    }
+
+    /// As [`ReadPoint::next_name`], with the child itself.
+    pub fn next_child<'a>(&'a self, tree: &'a Tree, children: &mut Children) -> Option<(&'a [u8], Seen<'a>)> {
+        let slot = children.next;
+        Some((self.next_name(tree, children)?, self.at(tree, slot)))
+    }
+}
