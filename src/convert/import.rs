@@ -55,7 +55,15 @@ pub fn import(
         layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
     }
     refuse_if_used(&ours, &data_log_dir.join(files::OURS))?;
-    refuse_without_logs(apache_dir, apache_log_dir)?;
+    if let Some(named) = apache_log_dir {
+        named.read_dir().map_err(io_error(named))?;
+    }
+    // By naming the snapshots' own directory the operator says that there are no logs elsewhere.
+    if !apache_log_dir.is_some_and(|named| is_same_directory(&files::apache_dir(named), &files::apache_dir(apache_dir)))
+    {
+        let remedy = "name Apache's dataLogDir with --apache-log-dir. If there are no logs anywhere, name the snapshots' directory";
+        refuse_without_logs(apache_dir, apache_log_dir, remedy)?;
+    }
     let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
     let head = SnapshotHead {
         zxid: report.last_zxid,
@@ -220,16 +228,18 @@ fn leave_out(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
 
 /// Without its logs, a server's newest snapshot is a whole state, but an old one. An export or a backup has no logs,
 /// and is one snapshot. A server has several, or only the empty one of its first start.
-fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>) -> Result<(), ConvertError> {
-    if let Some(named) = log_dir {
-        return named.read_dir().map(drop).map_err(io_error(named));
-    }
-    let folder = files::apache_dir(apache_dir);
-    let is_a_servers = matches!(files::without_copies(&folder, "snapshot")?[0][..], [(0, _)] | [_, _, ..]);
-    if is_a_servers && files::numbered(&folder, "log")?.is_empty() {
+pub(super) fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>, remedy: &str) -> Result<(), ConvertError> {
+    let (folder, log_folder) = (files::apache_dir(apache_dir), files::apache_dir(log_dir.unwrap_or(apache_dir)));
+    let [snapshots, _] = files::without_copies(&folder, "snapshot")?;
+    let is_a_servers = matches!(snapshots[..], [(0, _)] | [_, _, ..]);
+    // Apache makes the folder of its logs at its start, and the first log at its first write.
+    let is_unused = log_dir.is_some()
+        && log_folder.ends_with(files::APACHE)
+        && snapshots.iter().all(|(zxid, _)| Zxid(*zxid).counter() == 0);
+    if is_a_servers && !is_unused && files::numbered(&log_folder, "log")?.is_empty() {
         return Err(ConvertError::Refused(format!(
-            "{} has no logs, and the newest writes are only there: name Apache's dataLogDir with --apache-log-dir. If there \
-             are no logs anywhere, name this directory",
+            "{} has no logs, and the snapshots in {} lack the newest writes: {remedy}",
+            log_folder.display(),
             folder.display()
         )));
     }

@@ -9,7 +9,7 @@ use ringkeeper_sys::layout::{self, Contents, EPOCH_FILES};
 use ringkeeper_wire::base::Zxid;
 
 use super::beside::{self, Beside};
-use super::import::refuse_if_used;
+use super::import::{refuse_if_used, refuse_without_logs};
 use super::{ConvertError, ImportOptions, Report, files, import, io_error, refused};
 
 /// Whose data a server's directories hold.
@@ -57,6 +57,8 @@ pub fn take_over_with(
     layout::check_roles(data_dir, data_log_dir).map_err(refused)?;
     match beside::compare_histories(data_dir, data_log_dir, None) {
         Beside::Alone(_) if Holdings::of(data_dir, data_log_dir)?.apache => {
+            let remedy = "mount the volume of Apache's dataLogDir there, or name it in ZOO_DATA_LOG_DIR (`ringkeeper help containers`)";
+            refuse_without_logs(data_dir, Some(data_log_dir), remedy)?;
             let mut report = import(data_dir, Some(data_log_dir), data_dir, Some(data_log_dir), options, say)?;
             finish(data_dir, data_log_dir, report.last_zxid, &mut |note| report.notes.push(note.into()))?;
             Ok(Some(report))

@@ -13,7 +13,7 @@ import sys
 
 from common import REPOSITORY, judge, namespaces, run, servers, skips, with_tools
 
-PARTS = ["reference", "manual", "transcripts", "chart", "release", "image", "moving"]
+PARTS = ["reference", "manual", "transcripts", "chart", "release", "image", "volumes", "moving"]
 
 
 def checks():

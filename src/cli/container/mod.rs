@@ -1,10 +1,12 @@
 //! `container`: what the scripts of other ZooKeeper images do before their server starts.
 //!
 //! ```text
-//! layout.rs   where the volumes and zoo.cfg are
-//! owners.rs   a new tree belongs to its users
+//! layout.rs       where zoo.cfg is
+//! directories.rs  where the data is
+//! owners.rs       a new tree belongs to its users
 //! ```
 
+mod directories;
 mod layout;
 mod owners;
 
@@ -14,6 +16,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::ExitCode;
 
+use directories::Volumes;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
 use ringkeeper_config::{Config, ConfigError, CoresConfig, Machine, Place, Request, Setting};
@@ -53,18 +56,18 @@ impl From<ConvertError> for Refusal {
 /// Writes zoo.cfg and myid, and takes over what Apache has left. Returns what the server is to load.
 pub fn prepare() -> Result<Request, Refusal> {
     let variables = &mut environment();
-    let layout = Layout::find(variables)?;
+    let layout = Layout::find(variables)??;
     let zoo_cfg = layout.zoo_cfg();
     let id = variables.server_id(&layout::host_name())?;
     let (mut written, flags) = (Written::default(), variables.kafka_flags());
-    if layout.mounted.is_none() {
-        check_roles(&layout.places.data, &layout.places.journal)
-            .map_err(|error| ConvertError::Refused(error.to_string()))?;
-        written = Written::of(variables, &layout.places)?;
+    if let Layout::Written(places) = &layout {
+        check_roles(&places.data, &places.journal).map_err(|error| ConvertError::Refused(error.to_string()))?;
+        written = Written::of(variables, places)?;
         written.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
         write(&zoo_cfg, &written.zoo_cfg(&read(&zoo_cfg)?.unwrap_or_default()), 0o600)?;
     }
-    let source = if layout.mounted.is_some() { "which wins over variables" } else { "written from the variables" };
+    let source =
+        if matches!(layout, Layout::Mounted(_)) { "which wins over variables" } else { "written from the variables" };
     tracing::info!("the configuration is {}, {source}", zoo_cfg.display());
     let ignored = variables.ignored();
     if !ignored.is_empty() {
@@ -88,6 +91,7 @@ pub fn prepare() -> Result<Request, Refusal> {
     request.defaults.push(Setting::new(key, value, Place::BuiltIn));
     request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
+    check_volumes(data, journal)?;
     let options = ImportOptions { trust_empty: config.journal.trust_empty, ..ImportOptions::default() };
     if let Some(report) =
         ringkeeper_convert::take_over_with(data, journal, &options, &mut |line| tracing::info!("{line}"))?
@@ -98,10 +102,31 @@ pub fn prepare() -> Result<Request, Refusal> {
     Ok(request)
 }
 
+/// A take-over is refused where it would lose writes. A server that has started in this way before is only warned.
+fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
+    if Volumes::find().lose_journal(data, journal) {
+        let text = format!(
+            "{} is on a volume, but {}, the directory of the transaction logs, is on none and ends with the container: \
+             mount the volume with the logs there, or name its place in ZOO_DATA_LOG_DIR",
+            data.display(),
+            journal.display()
+        );
+        if Holdings::of(data, journal)? == (Holdings { apache: true, ours: false }) {
+            return Err(ConvertError::Refused(text));
+        }
+        tracing::warn!(code = "RK1506", "{text}");
+    }
+    for other in directories::unused(data) {
+        tracing::warn!(code = "RK1507", "{other} has data, too, which is not served: dataDir is {}", data.display());
+    }
+    Ok(())
+}
+
 /// The configuration that the server in this container has loaded; `None` if there is none.
 pub fn request() -> Result<Option<Request>, ConfigError> {
     let variables = &mut environment();
-    let zoo_cfg = Some(Layout::find(variables)?.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));
+    let zoo_cfg =
+        Layout::find(variables)?.ok().map(|layout| layout.zoo_cfg()).filter(|file| file.try_exists().unwrap_or(true));
     Ok(zoo_cfg.map(|file| Request { defaults: variables.kafka_flags(), ..Request::file(file) }))
 }
 

@@ -1,0 +1,125 @@
+//! Chooses `dataDir` and `dataLogDir` by where data lies. Only for a new server do the volumes decide.
+
+use std::path::{Path, PathBuf};
+
+use ringkeeper_convert::ConvertError;
+use ringkeeper_sys::layout::{APACHE, Contents, OURS, is_same_directory};
+
+/// A data directory, and the directories in which its journal may be, the usual one first.
+type Image = (&'static str, &'static [&'static str]);
+
+const BITNAMI: Image = ("/bitnami/zookeeper/data", &["/bitnami/zookeeper/data", "/bitnami/zookeeper/dataLog"]);
+const OFFICIAL: Image = ("/data", &["/datalog"]);
+const CONFLUENT: Image = ("/var/lib/zookeeper/data", &["/var/lib/zookeeper/log", "/var/lib/zookeeper/datalog"]);
+const PACKAGE: Image = ("/var/lib/zookeeper", &["/var/lib/zookeeper"]);
+
+/// If several have ringkeeper's data, the first counts, as in every release.
+const IMAGES: [Image; 4] = [BITNAMI, OFFICIAL, CONFLUENT, PACKAGE];
+
+/// The mount points, without the root.
+pub struct Volumes(Vec<PathBuf>);
+
+impl Volumes {
+    pub fn find() -> Volumes {
+        let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
+        let text = String::from_utf8_lossy(&mounts);
+        let points = text.lines().filter_map(|mount| mount.split(' ').nth(1)).filter(|point| *point != "/");
+        Volumes(points.map(|point| point.replace("\\040", " ").into()).collect())
+    }
+
+    fn hold(&self, dir: &Path) -> bool {
+        let real = dir.ancestors().find_map(|it| it.canonicalize().ok());
+        real.is_some_and(|real| self.0.iter().any(|point| real.starts_with(point)))
+    }
+
+    /// Whether the snapshots would outlive the container, and the journal would not.
+    pub fn lose_journal(&self, data: &Path, journal: &Path) -> bool {
+        self.hold(&data.join(OURS)) && !self.hold(&journal.join(OURS))
+    }
+
+    /// Our image always has the official one's volumes, so those count last.
+    fn image(&self) -> Image {
+        if self.0.iter().any(|point| Path::new(BITNAMI.0).starts_with(point)) {
+            BITNAMI
+        } else if self.0.iter().any(|point| point.starts_with(PACKAGE.0)) && !Path::new(OFFICIAL.0).join(OURS).exists()
+        {
+            CONFLUENT
+        } else {
+            OFFICIAL
+        }
+    }
+}
+
+/// `whose`: the name of a server's folder.
+fn has_data(dir: impl AsRef<Path>, whose: &str) -> bool {
+    let contents = Contents::of(&dir.as_ref().join(whose));
+    contents.snapshots || contents.epochs
+}
+
+fn has_journal(dir: impl AsRef<Path>, whose: &str) -> bool {
+    Contents::of(&dir.as_ref().join(whose)).journal
+}
+
+/// The first of the directories. Errors: they are Apache's, and there are two.
+fn pick<'a>(
+    mut found: impl Iterator<Item = &'a Path>,
+    whose: &str,
+    variable: &str,
+) -> Result<Option<PathBuf>, ConvertError> {
+    let Some(first) = found.next() else { return Ok(None) };
+    match found.find(|other| whose == APACHE && !is_same_directory(first, other)) {
+        None => Ok(Some(first.into())),
+        Some(second) => Err(ConvertError::Refused(format!(
+            "both {} and {} have Apache ZooKeeper's files: name the right one in {variable}",
+            first.display(),
+            second.display()
+        ))),
+    }
+}
+
+/// Without snapshots a journal decides, so that the start finds out what is missing.
+pub fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
+    let by_data = |image: &Image, whose: &str| has_data(image.0, whose);
+    let by_journal = |image: &Image, whose: &str| image.1.iter().any(|dir| has_journal(dir, whose));
+    for is_used in [by_data, by_journal] {
+        for whose in [OURS, APACHE] {
+            let used = IMAGES.iter().filter(|image| is_used(image, whose)).map(|image| Path::new(image.0));
+            if let Some(dir) = pick(used, whose, "ZOO_DATA_DIR")? {
+                return Ok(dir);
+            }
+        }
+    }
+    Ok(volumes.image().0.into())
+}
+
+/// `earlier`: the choice of the last start. `is_named`: by `ZOO_DATA_DIR`, which Confluent's image does not know.
+pub fn log_dir(
+    data: &Path,
+    is_named: bool,
+    earlier: Option<PathBuf>,
+    volumes: &Volumes,
+) -> Result<PathBuf, ConvertError> {
+    let image = IMAGES.into_iter().find(|it| !is_named && Path::new(it.0) == data).unwrap_or_else(|| volumes.image());
+    let mut usual = vec![if image.0 == image.1[0] { data } else { Path::new(image.1[0]) }];
+    usual.extend(is_named.then_some(Path::new(OFFICIAL.1[0])));
+    for whose in [OURS, APACHE] {
+        let is_anothers = |it: &&Image| has_data(it.0, whose) && !is_same_directory(Path::new(it.0), data);
+        let known = IMAGES.iter().filter(|it| !is_anothers(it)).flat_map(|it| it.1).map(Path::new);
+        let earlier = earlier.as_deref().filter(|_| has_data(data, OURS));
+        let all = earlier.into_iter().chain([usual[0]]).chain(known).chain([data]);
+        let found = pick(all.filter(|dir| has_journal(dir, whose)), whose, "ZOO_DATA_LOG_DIR")?;
+        if let Some(dir) = found.or(earlier.map(Path::to_owned)) {
+            return Ok(dir);
+        }
+    }
+    // A new server keeps its journal on a volume. For data without a journal, a refusal names the usual place.
+    let is_new = !has_data(data, OURS) && !has_data(data, APACHE);
+    let lasting = usual.iter().copied().chain(is_new.then_some(data)).find(|dir| !volumes.lose_journal(data, dir));
+    Ok(lasting.unwrap_or(usual[0]).into())
+}
+
+/// The other images' data directories that have data.
+pub fn unused(data: &Path) -> impl Iterator<Item = &'static str> {
+    let others = IMAGES.into_iter().map(|it| it.0).filter(|dir| !is_same_directory(Path::new(dir), data));
+    others.filter(|dir| has_data(dir, OURS) || has_data(dir, APACHE))
+}
