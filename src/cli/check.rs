@@ -4,7 +4,7 @@ use std::io::{ErrorKind, IsTerminal, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
-use ringkeeper_auth::tls::Context;
+use ringkeeper_auth::tls::{Context, unlike_java};
 use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::{
     Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Placement, Request, placement,
@@ -62,6 +62,7 @@ impl Findings {
                 Err(error) => self.errors.push(error),
             }
         }
+        self.facts.extend((secure.is_on() || config.members_tls().is_some()).then(unlike_java));
         let mut keytabs = Vec::new();
         if let Some(login) = &config.auth.login {
             self.facts.push(login.line());

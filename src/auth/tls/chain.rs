@@ -5,9 +5,9 @@
 //! |---|---|
 //! | version 1 of the peer's own certificate | it is one of version 3 without extensions |
 //! | its basic constraints, and an extended key usage of "any" | they only allow more |
-//! | policies | none is asked for; an authority that demands one (policyConstraints) stays refused |
+//! | policies | `purposes.rs` checks them |
 //! | the extended key usage of authorities | RFC 5280 gives it no meaning there |
-//! | constraints on directory names and mail addresses | they are checked here |
+//! | constraints on directory names, mail addresses and URIs | they are checked here |
 //!
 //! Signatures are verified over the originals, so a copy is good only if its original is.
 
@@ -25,6 +25,7 @@ use x509_parser::prelude::FromDer;
 
 use super::der::{self, OCTETS, SEQUENCE};
 use super::names::java_name;
+use super::purposes::{self, Side};
 
 /// The most signature checks that one peer may cause. A chain with a revocation list at each of six levels needs fewer.
 const SIGNATURES_MAX: usize = 24;
@@ -59,7 +60,7 @@ impl Authorities {
     pub fn verify_chain(
         &self,
         chain: &[&CertificateDer<'_>],
-        usage: KeyUsage,
+        side: Side,
         with: Algorithms<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
@@ -89,12 +90,20 @@ impl Authorities {
             if !parsed[1..parsed.len() - 1].iter().all(may_sign) {
                 return Err(Error::EndEntityUsedAsCa);
             }
+            // webpki has no errors for these two; `diagnosis.rs` words the nearest ones.
+            if !purposes::may_be_on(side, &parsed[0]) {
+                return Err(Error::EmptyEkuExtension);
+            }
+            if !purposes::keeps_policies(&parsed[..parsed.len() - 1]) {
+                return Err(Error::ExtensionValueInvalid);
+            }
             let allows = |at: usize| {
                 parsed[..at].iter().all(|below| allows(&parsed[at], below) == Some(true))
-                    && allows_common_names(&parsed[at], &parsed[0]) == Some(true)
+                    && allows_common_names(&parsed[at], at + 1 == parsed.len(), &parsed[0]) == Some(true)
             };
             (1..parsed.len()).all(allows).then_some(()).ok_or(Error::NameConstraintViolation)
         };
+        let usage = if side == Side::Client { KeyUsage::client_auth() } else { KeyUsage::server_auth() };
         let own = EndEntityCert::try_from(&copies[0].der)?;
         own.verify_for_usage(&verifiers, &self.anchors, &others, now, usage, revoked.ok(), Some(&keeps_constraints))
             .map(drop)
@@ -157,8 +166,8 @@ fn copied_extension(extension: &[u8], position: Position) -> Option<Vec<u8>> {
     let (value, head) = parts.split_last()?;
     let items = || der::split(der::take(&mut der::take(&mut &**value, OCTETS)?, SEQUENCE)?);
     let is_left_out = match der::take(&mut &**head.first()?, OBJECT)? {
-        // certificatePolicies, policyMappings, inhibitAnyPolicy
-        [0x55, 0x1d, 32 | 33 | 54] => true,
+        // certificatePolicies, policyMappings, policyConstraints, inhibitAnyPolicy
+        [0x55, 0x1d, 32 | 33 | 36 | 54] => true,
         [0x55, 0x1d, 19] => position == Position::EndEntity,
         [0x55, 0x1d, 37] => position == Position::Issuer || items()?.contains(&ANY_USAGE),
         [0x55, 0x1d, 30] => {
@@ -174,15 +183,17 @@ fn copied_extension(extension: &[u8], position: Position) -> Option<Vec<u8>> {
 /// The permitted or the excluded names, but for those that [`allows`] checks.
 fn subtrees_for_webpki(list: &[u8]) -> Option<Vec<u8>> {
     const MAIL_ADDRESS: u8 = 0x81;
+    const URI: u8 = 0x86;
     const DIRECTORY_NAME: u8 = 0xa4;
     let mut subtrees = der::split(der::take(&mut &*list, list[0])?)?;
-    subtrees
-        .retain(|subtree| !matches!(der::take(&mut &**subtree, SEQUENCE), Some([MAIL_ADDRESS | DIRECTORY_NAME, ..])));
+    subtrees.retain(|subtree| {
+        !matches!(der::take(&mut &**subtree, SEQUENCE), Some([MAIL_ADDRESS | URI | DIRECTORY_NAME, ..]))
+    });
     Some(if subtrees.is_empty() { Vec::new() } else { der::encode(list[0], &subtrees) })
 }
 
-/// Whether the authority's constraints allow the directory names and mail addresses of a certificate. `None`: it cannot
-/// be read.
+/// Whether the authority's constraints allow the directory names, mail addresses and URIs of a certificate. `None`: it
+/// cannot be read.
 fn allows(authority: &X509Certificate<'_>, below: &X509Certificate<'_>) -> Option<bool> {
     let Some(constraints) = authority.name_constraints().ok()? else { return Some(true) };
     let mut names =
@@ -204,23 +215,30 @@ fn allows(authority: &X509Certificate<'_>, below: &X509Certificate<'_>) -> Optio
     })
 }
 
-/// A certificate that names no host is known by its common names, so the constraints on hosts hold for these.
-fn allows_common_names(authority: &X509Certificate<'_>, own: &X509Certificate<'_>) -> Option<bool> {
+/// A certificate that names no host is known by its common names, so the constraints on hosts hold for these. Java
+/// ignores the constraints of a trusted authority; there a name without a dot, such as a user's, is free.
+fn allows_common_names(authority: &X509Certificate<'_>, is_trusted: bool, own: &X509Certificate<'_>) -> Option<bool> {
     let Some(constraints) = authority.name_constraints().ok()? else { return Some(true) };
-    let is_host = |name: &GeneralName<'_>| matches!(name, GeneralName::DNSName(_) | GeneralName::IPAddress(_));
-    if own.subject_alternative_name().ok()?.is_some_and(|names| names.value.general_names.iter().any(is_host)) {
-        return Some(true);
-    }
+    let names = own.subject_alternative_name().ok()?.map_or(&[][..], |names| &names.value.general_names);
+    let has_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
+    let has_address = names.iter().any(|name| matches!(name, GeneralName::IPAddress(_)));
+    let counts = |host: &&str| match is_trusted {
+        true => !has_name && !has_address && host.contains(['.', ':', '*']),
+        false if host.parse::<IpAddr>().is_ok() => !has_address,
+        false => !has_name,
+    };
     let verdicts = |subtrees: &Option<Vec<GeneralSubtree<'_>>>, host: &str| -> Vec<bool> {
         subtrees.iter().flatten().filter_map(|subtree| is_host_within(host, &subtree.base)).collect()
     };
     let subject = java_name(own.subject()).to_lowercase();
     let could_be_host = |name: &&str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_*:".contains(&byte));
-    Some(subject.split(',').filter_map(|part| part.strip_prefix("cn=")).filter(could_be_host).all(|host| {
-        let permitted = verdicts(&constraints.value.permitted_subtrees, host);
-        (permitted.is_empty() || permitted.contains(&true))
-            && !verdicts(&constraints.value.excluded_subtrees, host).contains(&true)
-    }))
+    Some(subject.split(',').filter_map(|part| part.strip_prefix("cn=")).filter(could_be_host).filter(counts).all(
+        |host| {
+            let permitted = verdicts(&constraints.value.permitted_subtrees, host);
+            (permitted.is_empty() || permitted.contains(&true))
+                && !verdicts(&constraints.value.excluded_subtrees, host).contains(&true)
+        },
+    ))
 }
 
 /// `None` if the constraint is for another kind of name.
@@ -250,6 +268,7 @@ fn is_host_within(host: &str, base: &GeneralName<'_>) -> Option<bool> {
 /// `None` if they are not of one kind that is checked here.
 fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
     let folded = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ").to_lowercase();
+    let is_at = |host: &str, base: &str| host == base || base.starts_with('.') && host.ends_with(base);
     match (name, base) {
         (GeneralName::DirectoryName(name), GeneralName::DirectoryName(base)) => {
             // Written out, a name ends with its first part.
@@ -263,7 +282,12 @@ fn is_within(name: &GeneralName<'_>, base: &GeneralName<'_>) -> Option<bool> {
         (GeneralName::RFC822Name(name), GeneralName::RFC822Name(base)) => {
             let (name, base) = (folded(name), folded(base));
             let host = name.rsplit('@').next()?;
-            Some(name == base || host == base || base.starts_with('.') && host.ends_with(&base))
+            Some(name == base || is_at(host, &base))
+        }
+        (GeneralName::URI(name), GeneralName::URI(base)) => {
+            let authority =
+                name.split_once("://").and_then(|it| it.1.split(['/', '?', '#']).next()).unwrap_or_default();
+            Some(is_at(&folded(authority.rsplit('@').next()?.split(':').next()?), &folded(base)))
         }
         _ => None,
     }

@@ -154,8 +154,12 @@ impl Context {
             ClientAuth::None if !are_dialled => Vec::new(),
             _ => trusted(settings, read)?,
         };
+        let both = [&own[..], &trusted].concat();
         let weak = |store: &str, all: &[CertificateDer<'_>]| -> Vec<String> {
-            all.iter().filter_map(|it| diagnosis::weakness(it)).map(|what| format!("{prefix}{store}: {what}")).collect()
+            all.iter()
+                .filter_map(|it| diagnosis::weakness(it).or_else(|| diagnosis::oddity(it, &both)))
+                .map(|what| format!("{prefix}{store}: {what}"))
+                .collect()
         };
         let weaknesses = [weak("keyStore", &own), weak("trustStore", &trusted)].concat();
         let subjects = trusted.iter().filter_map(|trusted| Facts::of(trusted)).map(|facts| facts.subject).collect();

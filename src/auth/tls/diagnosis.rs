@@ -1,9 +1,11 @@
 //! Why a handshake has failed or will fail, in words that say what to do.
 
+use rustls::pki_types::CertificateDer;
 use rustls::{AlertDescription as Alert, CertificateError, Error, PeerIncompatible};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::public_key::PublicKey;
+use x509_parser::signature_algorithm::SignatureAlgorithm;
 
 use super::names::java_name;
 
@@ -11,6 +13,38 @@ use super::names::java_name;
 pub type Stores = (&'static str, &'static str);
 
 const WEAK: &str = "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
+
+const ODD_PSS: &str = "RSA-PSS with a key of that type, or with a salt that is not as long as the hash";
+
+/// For `check-config`, which cannot see the peers' certificates. `differences.md` has the same list.
+pub fn unlike_java() -> String {
+    format!(
+        "TLS: unlike Java, this server refuses certificates with {WEAK}; {ODD_PSS}; an issuer whose name has another \
+         string type, case or spacing than in its own certificate; names beyond a trusted authority's \
+         constraints; a required policy that is met only by a mapping, or by an inhibited anyPolicy (`ringkeeper help differences`)"
+    )
+}
+
+/// Describes what Java takes in a certificate of this server's stores, and ringkeeper does not. `all`: those of both
+/// stores.
+pub fn oddity(certificate: &[u8], all: &[CertificateDer<'_>]) -> Option<String> {
+    let all = all.iter().filter_map(|it| Some(X509Certificate::from_der(it).ok()?.1));
+    let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+    let issuer = certificate.issuer();
+    let mut namesakes = all.filter(|it| java_name(it.subject()).eq_ignore_ascii_case(&java_name(issuer))).peekable();
+    let what = if matches!(SignatureAlgorithm::try_from(&certificate.signature_algorithm), Ok(SignatureAlgorithm::RSASSA_PSS(it)) if ![32, 48, 64].contains(&it.salt_length()))
+    {
+        "is signed by RSA-PSS with a salt that is not as long as the hash, and so may be those that it has signed"
+    } else if namesakes.peek().is_some() && namesakes.all(|it| it.subject().as_raw() != issuer.as_raw()) {
+        "names its issuer in another string type or case than the issuer's own certificate does"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "the certificate of {} {what}; ringkeeper refuses such a peer, so issue it anew",
+        java_name(certificate.subject())
+    ))
+}
 
 /// Converts webpki's error into the rustls error that sends the matching alert.
 pub fn chain_error(error: webpki::Error) -> Error {
@@ -47,14 +81,20 @@ fn explain_certificate(error: &CertificateError, trust: &str) -> String {
         ExpiredRevocationList => {
             "cannot be judged, because the list of revoked certificates has expired; renew the list".to_owned()
         }
-        BadSignature => format!("has a signature that is wrong or weak; refused are {WEAK}"),
+        BadSignature => {
+            format!("has a signature that is wrong or weak, or not supported; refused are {WEAK}, and {ODD_PSS}")
+        }
         InvalidPurpose => {
-            "is not meant for this use; its extended key usage needs clientAuth to call, and serverAuth to be called"
+            "is not meant for this use; its extended key usage needs clientAuth to call, and serverAuth to be called. \
+             A key usage needs digitalSignature, and an nsCertType this side of the handshake"
                 .to_owned()
         }
         UnhandledCriticalExtension => "has a critical extension that is not understood; issue it without".to_owned(),
         Other(other) => match other.0.downcast_ref() {
             Some(webpki::Error::NameConstraintViolation) => "has a name that its authority may not sign for".to_owned(),
+            Some(webpki::Error::ExtensionValueInvalid) => {
+                "lacks the policy that its chain requires, or has an invalid extension".to_owned()
+            }
             Some(webpki::Error::PathLenConstraintViolated) => {
                 "is from an authority deeper than the one above it allows".to_owned()
             }

@@ -9,7 +9,7 @@
 //!   issue.rs     new keys and certificates        client.rs   the client's side, for tools
 //!   groups.rs    the choice of the key exchange   chain.rs    from a certificate to an authority
 //!   curves.rs    P-521                            diagnosis.rs  failures and weaknesses, in words
-//!   legacy.rs    old ciphers of stores
+//!   legacy.rs    old ciphers of stores            purposes.rs  key usage and policies
 //! ```
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a
@@ -29,6 +29,7 @@ mod jks;
 mod legacy;
 mod names;
 mod pem;
+mod purposes;
 mod session;
 mod settings;
 mod store;
@@ -40,6 +41,7 @@ mod tests;
 
 pub use client::Client;
 pub use context::{Context, Served};
+pub use diagnosis::unlike_java;
 pub use issue::{Authority, Holder};
 pub use names::{Facts, is_name};
 pub use session::{HANDSHAKE, Session, Took};

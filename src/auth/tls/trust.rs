@@ -8,13 +8,14 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_sig
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
-use webpki::{KeyUsage, OwnedCertRevocationList, RawPublicKeyEntity};
+use webpki::{OwnedCertRevocationList, RawPublicKeyEntity};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::x509::X509Version;
 
 use super::chain::{Algorithms, Authorities};
 use super::diagnosis;
+use super::purposes::Side;
 use super::settings::ClientAuth;
 
 #[derive(Debug)]
@@ -72,14 +73,14 @@ impl Trust {
         &self,
         own: &CertificateDer<'_>,
         others: &[CertificateDer<'_>],
-        usage: KeyUsage,
+        side: Side,
         now: UnixTime,
     ) -> Result<(), Error> {
         if !self.checks_revocation && self.knows(own, now) {
             return Ok(());
         }
         let chain: Vec<_> = [own].into_iter().chain(others).collect();
-        self.authorities.verify_chain(&chain, usage, self.algorithms.all, now).map_err(diagnosis::chain_error)
+        self.authorities.verify_chain(&chain, side, self.algorithms.all, now).map_err(diagnosis::chain_error)
     }
 }
 
@@ -118,8 +119,7 @@ impl ClientCertVerifier for Trust {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.verify_chain(certificate, intermediates, KeyUsage::client_auth(), now)
-            .map(|()| ClientCertVerified::assertion())
+        self.verify_chain(certificate, intermediates, Side::Client, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -160,8 +160,7 @@ impl ServerCertVerifier for Trust {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         // ZooKeeper has its own rules for the name: see `Session::other`.
-        self.verify_chain(certificate, intermediates, KeyUsage::server_auth(), now)
-            .map(|()| ServerCertVerified::assertion())
+        self.verify_chain(certificate, intermediates, Side::Server, now).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -1,0 +1,66 @@
+//! What a verified chain may be used for, as Java judges it. webpki checks neither key usage nor policies.
+
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::{ParsedExtension, PolicyInformation};
+
+const ANY_POLICY: &[u8] = &[0x55, 0x1d, 32, 0];
+
+/// The side of a handshake that a peer is on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Client,
+    Server,
+}
+
+fn extensions<'a, 'b>(certificate: &'a X509Certificate<'b>) -> impl Iterator<Item = &'a ParsedExtension<'b>> {
+    certificate.extensions().iter().map(|it| it.parsed_extension())
+}
+
+/// Every key exchange that is offered here has the peer sign (RFC 5280, 4.2.1.3).
+pub fn may_be_on(side: Side, own: &X509Certificate<'_>) -> bool {
+    extensions(own).all(|extension| match extension {
+        ParsedExtension::KeyUsage(usage) => usage.digital_signature(),
+        ParsedExtension::NSCertType(kinds) if side == Side::Client => kinds.ssl_client(),
+        ParsedExtension::NSCertType(kinds) => kinds.ssl_server(),
+        _ => true,
+    })
+}
+
+/// `path`: from the peer's certificate upwards, without the trusted one. Where a policy is required, one must run through
+/// the whole path unmapped. That is stricter than RFC 5280, 6.1.
+pub fn keeps_policies(path: &[X509Certificate<'_>]) -> bool {
+    let (mut is_required, mut mapped, mut any_from) = (false, Vec::new(), 0);
+    let mut lists: Vec<&[PolicyInformation<'_>]> = vec![&[]; path.len()];
+    for (height, certificate) in path.iter().enumerate() {
+        for extension in certificate.extensions() {
+            match extension.parsed_extension() {
+                ParsedExtension::CertificatePolicies(list) => {
+                    if extension.critical && list.iter().any(|it| it.policy_qualifiers.is_some()) {
+                        return false;
+                    }
+                    lists[height] = list;
+                }
+                ParsedExtension::PolicyConstraints(it) => {
+                    is_required |= it.require_explicit_policy.is_some_and(|skipped| skipped as usize <= height);
+                }
+                ParsedExtension::InhibitAnyPolicy(it) => {
+                    any_from = any_from.max(height.saturating_sub(it.skip_certs as usize))
+                }
+                ParsedExtension::PolicyMappings(it) => {
+                    mapped.extend(it.mappings.iter().map(|it| it.issuer_domain_policy.as_bytes()))
+                }
+                ParsedExtension::ParseError { .. } if extension.critical => return false,
+                _ => {}
+            }
+        }
+    }
+    let has = |height: usize, policy: &[u8]| {
+        lists[height]
+            .iter()
+            .map(|it| it.policy_id.as_bytes())
+            .any(|id| if id == ANY_POLICY { height >= any_from } else { id == policy })
+    };
+    let mut named = lists.iter().copied().flatten().map(|it| it.policy_id.as_bytes()).filter(|id| !mapped.contains(id));
+    !mapped.contains(&ANY_POLICY)
+        && (!is_required || named.any(|policy| (0..path.len()).all(|height| has(height, policy))))
+}
