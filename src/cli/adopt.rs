@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper_config::{Config, Request, Role};
+use ringkeeper_config::{Config, Machine, Request, Role, jvm};
 use ringkeeper_convert::Holdings;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::saved;
@@ -41,7 +41,7 @@ pub struct AdoptArgs {
 
 /// Prints the findings, and the plan if there can be one. Errors: what stands in the way.
 pub fn run(args: &AdoptArgs) -> Result<(), String> {
-    let zoo_cfg = absolute(&if args.apache.is_dir() { args.apache.join("zoo.cfg") } else { args.apache.clone() });
+    let zoo_cfg = absolute(&if args.apache.is_dir() { zoo_cfg_in(&args.apache) } else { args.apache.clone() });
     let config = Config::inspect(&Request::file(&zoo_cfg)).map_err(|error| format!("{error} [{}]", error.code()))?;
     let found = Findings::of(&config, &check::affinity_mask().unwrap_or_default());
     let obstacles = [found.errors, obstacles(&config, &zoo_cfg, args)].concat();
@@ -56,6 +56,12 @@ pub fn run(args: &AdoptArgs) -> Result<(), String> {
     chapter("The plan, as root", &order(&config));
     print!("\n{}\n{}", variables(&config, &zoo_cfg, args), include_str!("adopt.sh"));
     Ok(())
+}
+
+/// The file that `zkServer.sh` takes.
+fn zoo_cfg_in(folder: &Path) -> PathBuf {
+    let name = jvm::assigned(folder, &Machine).remove("ZOOCFG").or_else(|| std::env::var("ZOOCFG").ok());
+    folder.join(name.filter(|name| !name.is_empty()).unwrap_or_else(|| "zoo.cfg".to_owned()))
 }
 
 fn chapter(title: &str, items: &[String]) {

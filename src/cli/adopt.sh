@@ -12,6 +12,7 @@ prepare() {
     copy "$apache_data/myid" "$data"
     copy "${apache_cfg%/*}/java.env" "$conf"
     copy "${apache_cfg%/*}/zookeeper-env.sh" "$conf"
+    if grep -qsw ZOOCFG "$conf/zookeeper-env.sh"; then printf '\nZOOCFG=zoo.cfg\n' >>"$conf/zookeeper-env.sh"; fi
     copy "$apache_cfg" "$conf/zoo.cfg"
     sed -i -E '/^\s*(dataDir|dataLogDir|dynamicConfigFile)\b/d' "$conf/zoo.cfg"
     printf '\n# Adopted from %s\ndataDir=%s\ndataLogDir=%s\n' "$apache_cfg" "$data" "$journal" >>"$conf/zoo.cfg"

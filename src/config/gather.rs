@@ -9,7 +9,7 @@ use super::assemble::{Outside, Request};
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::keys::{self, Class, KEYS, Key};
-use super::{EffectiveSetting, jvm, memory, properties};
+use super::{EffectiveSetting, jvm, lost_flags, memory, properties};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
@@ -19,6 +19,10 @@ pub(super) enum Rank {
     File,
     CommandLine,
 }
+
+/// Many guides recommend this key.
+const NO_LOGIN_REQUIRED: &str = "requireClientAuthScheme has no effect, as on ZooKeeper: it keeps no anonymous client \
+                                 out. To require a login, set sessionRequireClientSASLAuth=true";
 
 pub(super) type Gathered = BTreeMap<String, (Rank, &'static Key, Setting)>;
 
@@ -47,6 +51,16 @@ fn put(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, key: &'static Key
         return draft.config.refusals.push(ConfigError::new(ConfigErrorKind::Syntax, setting.place, problem, remedy));
     }
     let stays = gathered.get(&setting.key).is_some_and(|(known, _, _)| *known > rank);
+    if let Some((known_rank, _, known)) = gathered.get(&setting.key).filter(|it| it.2.value != setting.value) {
+        let (lost_rank, lost, winner) = if stays { (rank, &setting, known) } else { (*known_rank, known, &setting) };
+        let is_flag = lost_rank < Rank::File && lost.place != Place::BuiltIn;
+        if is_flag && rank != Rank::CommandLine && !matches!(key.class, Class::Pointless(..)) {
+            draft.warn(
+                &lost.place,
+                format!("the -D of {} has no effect: another value wins, from {}", lost.key, winner.place),
+            );
+        }
+    }
     if !stays {
         gathered.insert(setting.key.clone(), (rank, key, setting));
     }
@@ -60,6 +74,7 @@ fn gather_known(draft: &mut Draft, gathered: &mut Gathered, rank: Rank, setting:
                 setting.key.strip_prefix("zookeeper.").filter(|short| keys::in_file(short).is_some()),
                 keys::suggestion(&setting.key),
             ) {
+                _ if setting.key.ends_with("requireClientAuthScheme") => NO_LOGIN_REQUIRED.to_owned(),
                 (Some(short), _) => {
                     format!("{} has no effect with this prefix; in this file write {short}", setting.key)
                 }
@@ -101,6 +116,13 @@ fn gather_file(
         Some(_) => saved::text(&bytes),
         None => String::from_utf8_lossy(&bytes).into_owned(),
     };
+    if draft.config.config_text.lines().any(|line| line.trim_start().starts_with("keeper_server:"))
+        || draft.config.config_text.trim_start().starts_with('<') && draft.config.config_text.trim_end().ends_with('>')
+    {
+        let problem = "this is XML or YAML, as ClickHouse Keeper has it, and not a zoo.cfg";
+        let remedy = "`ringkeeper help from-keeper` has the line for each of its settings";
+        return Err(ConfigError::new(ConfigErrorKind::Syntax, Place::File(path.to_owned()), problem, remedy));
+    }
     draft.config.config_file = Some(path.to_owned());
     let (mut lines, mut oddity) = (BTreeMap::new(), saved::encoding(&bytes));
     for setting in entries(path, &bytes)? {
@@ -127,6 +149,10 @@ fn gather_file(
 fn gather_flags(draft: &mut Draft, gathered: &mut Gathered, request: &Request, outside: &dyn Outside) {
     let mut flags = jvm::flags(request.config_file.as_deref().and_then(Path::parent), outside);
     draft.config.warnings.append(&mut flags.notices);
+    if flags.refusals.is_empty() {
+        let passed = Vec::from_iter(flags.definitions.iter().chain(&request.defaults));
+        draft.config.warnings.extend(lost_flags::find(&flags.scripts, &passed, outside));
+    }
     draft.config.refusals.append(&mut flags.refusals);
     for definition in flags.definitions {
         draft.login.properties.insert(definition.key.clone(), definition.value.clone());
@@ -152,6 +178,7 @@ fn gather_flag(draft: &mut Draft, gathered: &mut Gathered, Setting { key: name, 
             format!("-D{name} has no effect: {short} is read from zoo.cfg only")
         }
         Some(_) => format!("-D{name} has no effect with this prefix; write -D{short}"),
+        None if short == "requireClientAuthScheme" => NO_LOGIN_REQUIRED.to_owned(),
         None if value.is_empty() && Key::is_secret(&name) => "a definition lacks its = and has no effect".to_owned(),
         None => format!("-D{name} is not a known property and has no effect; check its spelling or remove it"),
     };

@@ -5,7 +5,7 @@
 //! and of two definitions of one name the JVM takes the last.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::keys::{self, Class};
@@ -13,7 +13,12 @@ use super::script::{self, Doubt, Followed, Mark, Trace, plain, unknown};
 use super::{Outside, Setting};
 
 /// The variables with a server's flags. Later ones win.
-const NAMES: [&str; 5] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
+pub(crate) const NAMES: [&str; 5] =
+    ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
+
+/// Those of Kafka's start scripts, which count in a container.
+pub(crate) const KAFKAS_NAMES: [&str; 6] =
+    ["EXTRA_ARGS", "KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_JMX_OPTS", "KAFKA_LOG4J_OPTS", "KAFKA_OPTS"];
 
 /// The names and values of the words `-Dname=value`.
 pub fn definitions(text: &str) -> impl Iterator<Item = (&str, &str)> {
@@ -54,12 +59,14 @@ pub struct Flags {
     pub notices: Vec<ConfigNotice>,
     /// Lines that cannot be followed, and may carry a setting.
     pub refusals: Vec<ConfigError>,
+    /// The text of each script that was read.
+    pub scripts: BTreeMap<PathBuf, String>,
 }
 
 /// `folder`: that of zoo.cfg.
 pub fn flags(folder: Option<&Path>, outside: &dyn Outside) -> Flags {
-    let Followed { traces, doubts, remarks } = follow(folder, outside);
-    let mut flags = Flags::default();
+    let Followed { traces, doubts, remarks, texts } = follow(folder, outside);
+    let mut flags = Flags { scripts: texts, ..Flags::default() };
     remarks.iter().for_each(|remark| flags.notice(NoticeLevel::Warning, remark, remark.what.clone()));
     let all: Vec<_> = traces.iter().map(|trace| words(trace, outside)).collect();
     let settings = |words: &[(String, Place)]| -> BTreeMap<String, String> {

@@ -8,6 +8,7 @@
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! environment/    a container's variables as a zoo.cfg
+//! lost_flags.rs   -D definitions that do not reach the server
 //! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
 //! live.rs         what a running server takes      memory.rs    defaults for the memory at hand
 //! ```
@@ -29,6 +30,7 @@ pub mod keys;
 mod live;
 mod load;
 mod login;
+mod lost_flags;
 mod membership;
 pub mod memory;
 pub mod model;

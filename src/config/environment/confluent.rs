@@ -74,14 +74,7 @@ impl Environment<'_> {
     #[doc(hidden)]
     pub fn kafka_flags(&mut self) -> Vec<Setting> {
         let mut settings = Vec::new();
-        for variable in [
-            "EXTRA_ARGS",
-            "KAFKA_HEAP_OPTS",
-            "KAFKA_JVM_PERFORMANCE_OPTS",
-            "KAFKA_JMX_OPTS",
-            "KAFKA_LOG4J_OPTS",
-            "KAFKA_OPTS",
-        ] {
+        for variable in jvm::KAFKAS_NAMES {
             let (text, known) = (self.left.get(variable).cloned().unwrap_or_default(), settings.len());
             for (name, value) in jvm::definitions(&text) {
                 // A misspelt name is passed on, to be warned of.
@@ -103,6 +96,13 @@ impl Written {
         variables: &mut Environment<'_>,
         places: &Places,
     ) -> Result<(), ConfigError> {
+        // The image needs one of the two ports. It writes no tickTime, so ZooKeeper's own default counts.
+        if ["ZOOKEEPER_CLIENT_PORT", "ZOOKEEPER_SECURE_CLIENT_PORT"]
+            .iter()
+            .any(|name| variables.left.contains_key(*name))
+        {
+            self.set("tickTime", 3000);
+        }
         for (name, key) in confluent_variables() {
             match variables.take(&name)? {
                 Some(password) if key.ends_with("passwordPath") => self.set_secret(&key, password, places),

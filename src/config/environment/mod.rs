@@ -67,7 +67,11 @@ impl<'a> Environment<'a> {
     }
 
     fn number(&mut self, name: &str) -> Result<Option<u32>, ConfigError> {
-        let parse = |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is no id"), "write a number"));
+        let remedy = match name {
+            "RINGKEEPER_FIRST_ID" => "write a number",
+            _ => "write a number; in a StatefulSet, remove it and set RINGKEEPER_FIRST_ID=1",
+        };
+        let parse = |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is no id"), remedy));
         self.take(name)?.map(parse).transpose()
     }
 

@@ -110,3 +110,19 @@ fn a_quorum_of_one_gets_its_line() {
     assert!(zoo_cfg("ZOO_STANDALONE_ENABLED=false", "").contains("server.1=localhost:2888:3888;2181\n"));
     assert!(!zoo_cfg("ZOO_STANDALONE_ENABLED=false|ZOO_CFG_EXTRA=server.2=a:1:2", "").contains("server.1"));
 }
+
+#[test]
+fn each_image_keeps_its_tick_and_its_port() {
+    for (variables, line) in [
+        ("ZOOKEEPER_CLIENT_PORT=2181", "tickTime=3000"),
+        ("ZOOKEEPER_CLIENT_PORT=2181|ZOOKEEPER_TICK_TIME=500", "tickTime=500"),
+        ("ZOOKEEPER_CLIENT_PORT=tcp://10.0.0.1:2181", "tickTime=2000"),
+        ("ZOO_PORT=2182", "clientPort=2182"),
+        ("ZOO_PORT=tcp://10.0.0.1:2182", "clientPort=2181"),
+    ] {
+        assert!(zoo_cfg(variables, "").lines().any(|it| it == line), "{variables}");
+    }
+    assert!(
+        environment("ZOOKEEPER_SERVER_ID=zk-0").server_id("zk-0").unwrap_err().remedy.contains("RINGKEEPER_FIRST_ID")
+    );
+}

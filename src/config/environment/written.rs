@@ -121,8 +121,10 @@ impl Written {
 
     /// `server.1=a:2888:3888;2181 ...` as the official image has it, or `a:2888:3888[::1],...` as Bitnami's.
     fn members(&mut self, variables: &mut Environment<'_>) -> Result<(), ConfigError> {
-        let (port, mut servers) =
-            (variables.take("ZOO_PORT_NUMBER")?, variables.take("ZOO_SERVERS")?.unwrap_or_default());
+        let (port, mut servers) = (
+            variables.take("ZOO_PORT_NUMBER")?.or(variables.take("ZOO_PORT")?),
+            variables.take("ZOO_SERVERS")?.unwrap_or_default(),
+        );
         let confluents = if servers.is_empty() { self.confluent_members(variables)? } else { None };
         let port = port.or(confluents).unwrap_or_else(|| "2181".to_owned());
         let has_quorum = self.settings.get("standaloneEnabled").is_some_and(|is_on| is_on == "false");

@@ -93,6 +93,8 @@ pub struct Followed {
     pub doubts: Vec<Doubt>,
     /// Constructs that bash would complain of, or read differently.
     pub remarks: Vec<Doubt>,
+    /// The text of each file that was read.
+    pub texts: BTreeMap<PathBuf, String>,
 }
 
 /// Sources those of `files` that exist. `given` are variables beside those of the environment, and win over them.

@@ -158,6 +158,7 @@ impl<'a> Run<'a> {
             ));
         }
         let text = plain(&saved::text(&bytes));
+        self.followed.texts.insert(file.into(), text.clone());
         let zero = text.find('\0').map(|at| text[..at].matches('\n').count() + 1);
         zero.map_or_else(|| syntax::parse(&text), Err).map(Rc::new).map_err(|line| {
             self.line = line;
