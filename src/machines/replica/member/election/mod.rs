@@ -348,11 +348,12 @@ impl Member {
         // A member that may not vote with its files deletes none.
         let has_history = self.may_vote && !self.is_newcomer;
         // After a start the whole log counts as committed, though its end may not be. So the last snapshot but one
-        // stays outside an epoch, unless no epoch can be reached without its room. A cut that then fails is healed by
-        // the leader's snapshot.
-        let committed = match self.is_in_epoch() || core.snapshots.space.is_full() {
-            true => core.last_committed,
-            false => core.last_committed.min(core.snapshots.newest_but_one()),
+        // stays outside an epoch, unless no epoch can be reached without its room. Then the newest one counts, because
+        // only a leader could tell of its commit. A cut that then fails is healed by the leader's snapshot.
+        let committed = match (self.is_in_epoch(), core.snapshots.space.is_full()) {
+            (true, _) => core.last_committed,
+            (false, true) => core.last_proposed,
+            (false, false) => core.last_committed.min(core.snapshots.newest_but_one()),
         };
         let is_unadopted = has_history && self.is_unadopted(core);
         let leeway = SpacePolicy {
