@@ -386,8 +386,9 @@ fn definitions_of_the_scripts_count_in_their_order() {
         .variable_is("JVMFLAGS", "-Dzookeeper.maxCnxns=2 -Xmx1g");
     let config = both.load().unwrap();
     assert_eq!(config.client.max_cnxns, 2);
+    assert!(config.warnings[0].to_string().contains("SERVER_JVMFLAGS: the -D of maxCnxns has no effect"));
     assert_eq!(
-        config.warnings[0].to_string(),
+        config.warnings[1].to_string(),
         "environment variable JVMFLAGS: flags of the Java virtual machine have no effect here (1 found)"
     );
     let file_wins = World::default()
@@ -410,6 +411,52 @@ fn definitions_of_the_scripts_count_in_their_order() {
     let shell = world().with("/c/java.env", "\nJVMFLAGS=$(cat x)").load().unwrap();
     let refusal = shell.startable().unwrap_err().to_string();
     assert!(refusal.starts_with("/c/java.env:2: ") && refusal.contains("a setting may depend on it"), "{refusal}");
+}
+
+#[test]
+fn a_flag_of_a_known_setting_that_has_no_effect_is_warned_of() {
+    const FLAG: &str = "-Dzookeeper.sessionRequireClientSASLAuth=true";
+    let world = || World::default().with("/c/zoo.cfg", BASE);
+    let script = |text: &str| world().with("/c/java.env", &text.replace('%', FLAG));
+    let is_warned =
+        |world: World| warnings(&world.load().unwrap()).iter().any(|it| it.contains("SASLAuth has no effect"));
+    for text in [
+        "JVMFLAGS=\u{201c}%\u{201d}",
+        "JVMFLAGS=\"-Xmx1g\u{a0}%\"",
+        "JVMFLAGS=\"-Da=b\u{200b}%\"",
+        "JVMFLAGS = \"%\"",
+        "export JVMFLAGS=-Xmx1g %",
+        "JVMFLAGS=\"'%'\"",
+        "JVM_FLAGS=%",
+        "JVMFLAGS=%\nJVMFLAGS=-Xmx1g",
+        "JVMFLAGS=-Xmx1g\n%",
+        "CLIENT_JVMFLAGS=\"a\nb\"\nX=%",
+        "JVMFLAGS=\"% -Dzookeeper.sessionRequireClientSASLAuth=false\"",
+        "JVMFLAGS=-Dzookeeper.sessionRequireClientSASLAuth=false\nJVMFLAGS += %",
+        "JVMFLAGS=\u{2013}Dzookeeper.sessionRequireClientSASLAuth=true",
+        "JVMFLAGS='-D zookeeper.sessionRequireClientSASLAuth=true'",
+        "JVMFLAGS='-Dzookeeper.sessionRequireClientSASLAuth = true'",
+        "JVMFLAGS=-DsessionRequireClientSASLAuth=true",
+    ] {
+        assert!(is_warned(script(text)), "{text}");
+    }
+    for name in ["JVMFLAGS", "SERVER_JVMFLAGS", "JAVA_TOOL_OPTIONS", "KAFKA_OPTS", "JAVA_OPTS"] {
+        assert!(is_warned(world().variable_is(name, &format!("\"{FLAG}\""))), "{name}");
+    }
+    assert!(is_warned(script("JVMFLAGS=-Xmx1g").variable_is("JVMFLAGS", FLAG)));
+    for text in
+        ["# JVMFLAGS=%", "A=1 # %", "export CLIENT_JVMFLAGS=\"\n%\"", "N=7 A=\"-Dzookeeper.maxCnxns=$N\"; JVMFLAGS=$A"]
+    {
+        assert_eq!(warnings(&script(text).load().unwrap()), [""; 0], "{text}");
+    }
+}
+
+#[test]
+fn what_guides_and_keeper_have_leads_to_the_right_setting() {
+    assert!(warnings(&good("requireClientAuthScheme=sasl"))[0].contains("set sessionRequireClientSASLAuth=true"));
+    let keepers = World::default().with("/c/zoo.cfg", "<clickhouse>\n<keeper_server/>\n</clickhouse>\n").load();
+    assert!(keepers.unwrap_err().remedy.contains("help from-keeper"));
+    assert!(error("ringkeeper.withholdKeeperFlags=multiread").contains("multi_read"));
 }
 
 const THREE: &str = "initLimit=10\nsyncLimit=5\nserver.1=a:2888:3888\nserver.2=b:2888:3888:observer;10.0.0.2:2182\nserver.3=c:2888:3888\nserver.4=d:2888:3888\n";
@@ -541,7 +588,8 @@ fn a_secured_apache_server_is_understood() {
     assert_eq!(config.auth.x509_super.as_deref(), Some("CN=root"));
     assert_eq!(config.startable(), Ok(()));
     let said = warnings(&config);
-    assert!(said.len() == 2 && said[0].contains("TLSv1.1") && said[1].contains("_CBC_SHA"), "{said:?}");
+    assert!(said.len() == 3 && said[1].contains("TLSv1.1") && said[2].contains("_CBC_SHA"), "{said:?}");
+    assert!(said[0].contains("the -D of ssl.trustStore.password has no effect"), "{said:?}");
 }
 
 #[test]
@@ -650,7 +698,8 @@ fn login_files_that_cannot_work_say_what_would() {
         (with_login(""), "no ACL can name them"),
         (with_login(&format!("{PROVIDER}sasl.serverconfig=Other")), "/c/jaas.conf has no section Other"),
         (
-            with_login(&format!("{PROVIDER}java.security.auth.login.config=\nsessionRequireClientSASLAuth=true")),
+            with_login(&format!("{PROVIDER}java.security.auth.login.config=\nsessionRequireClientSASLAuth=true"))
+                .variable_is("JVMFLAGS", ""),
             "nobody can",
         ),
     ] {
@@ -885,10 +934,13 @@ fn the_table_of_limits_is_true() {
             format!("{}, {} ms", mib(limits::LAST_OUTPUT_BYTES_MAX), limits::LINGER_MS),
         ),
         ("last replies of all closed connections", format!("{} of each shard", mib(limits::LINGERING_BYTES_MAX))),
-        ("file descriptors", format!("all but {}", limits::DESCRIPTORS_KEPT)),
         (
-            "reply to a multiRead",
-            format!("{} times `jute.maxbuffer`, {}", limits::MULTI_READ_FRAMES, millis(limits::MULTI_READ_NANOS)),
+            "file descriptors",
+            format!("all but {}, and {} for each executor", limits::DESCRIPTORS_KEPT, limits::EXECUTOR_DESCRIPTORS),
+        ),
+        (
+            "a multiRead or a list of Keeper's, with its reply",
+            format!("what is left of the memory for clients, {} at most", mib(limits::READ_BYTES_MAX)),
         ),
         (
             "identities of one connection",

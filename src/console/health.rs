@@ -167,9 +167,11 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     let ensemble = ensemble::current(console).await?;
     let report =
         console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
+    let long_value = long_value(user).await?;
     let mut points = locked(&console.state.history.points);
     let mut findings =
         findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
+    findings.extend(long_value);
     let warning = |detail| Finding {
         level: Level::Warning,
         title: "Configuration",
@@ -186,6 +188,20 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
         topic: "sasl",
     }));
     Ok(findings)
+}
+
+async fn long_value(user: &User) -> Result<Option<Finding>, Failure> {
+    let limit = user.console.control.config.client.jute_max_buffer_bytes as usize;
+    let found = user.console.slice(0, move |shard| {
+        shard.tree().longest_value_above(limit).map(|node| (node.path().to_owned(), node.znode().data_len()))
+    });
+    Ok(found.await?.map(|(path, bytes)| Finding {
+        level: Level::Warning,
+        title: "Long values",
+        detail: format!("{path:.256} has {bytes} bytes, and jute.maxbuffer is {limit}"),
+        advice: "Raise the setting on all members, or shorten the value. More: `ringkeeper explain RK4009`".to_owned(),
+        topic: "limits",
+    }))
 }
 
 fn notices(user: &User, level: NoticeLevel) -> impl Iterator<Item = String> {

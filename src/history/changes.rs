@@ -182,7 +182,7 @@ impl Source<'_> {
                     at.map_or(from.0, |it| it.0)
                 }
             },
-            Some(_) => return Err(Error::TooOld { from, why }),
+            Some(asked) => return Err(Error::TooOld { asked, from, why }),
         };
         let through = query.before.map_or(until, |before| Zxid(before.0.saturating_sub(1)).min(until));
         let after = since.map_or(from.0, |since| since.max(from.0));

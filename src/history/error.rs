@@ -4,7 +4,7 @@ use std::{fmt, io};
 
 use ringkeeper_wire::base::{WallMs, Zxid};
 
-use crate::moment::utc;
+use crate::moment::{Moment, as_read, utc};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
@@ -12,6 +12,7 @@ pub enum Error {
     /// No state on this disk is known to be committed.
     Empty,
     TooOld {
+        asked: Moment,
         from: (Zxid, WallMs),
         why: Start,
     },
@@ -103,7 +104,10 @@ impl fmt::Display for Error {
             Error::Empty => {
                 f.write_str("this server has no state on its disk that it knows to be committed. Ask another member")
             }
-            Error::TooOld { from: (zxid, time), why } => {
+            Error::TooOld { asked, from: (zxid, time), why } => {
+                if let Moment::Time(asked) = asked {
+                    write!(f, "{} is too early; ", as_read(*asked))?;
+                }
                 write!(f, "the oldest state that is known is that of {} (zxid {zxid}): {why}", utc(*time))
             }
             Error::TooNew { newest } => write!(f, "the newest zxid that this server knows to be committed is {newest}"),

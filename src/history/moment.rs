@@ -25,7 +25,7 @@ const UNITS: [(&[&str], i64); 6] = [
 ];
 
 impl Moment {
-    /// Reads RFC 3339, `2h ago`, `1h 30m ago`, `now`, a zxid with `0x`, `before ZXID`, or milliseconds since 1970.
+    /// Reads RFC 3339, what `date` prints, `2h ago`, `1h 30m ago`, `now`, a zxid with `0x`, `before ZXID`, or milliseconds since 1970.
     /// A moment after `now` is no error here: only the server knows its clock and its last zxid.
     ///
     /// Errors: a sentence for the user.
@@ -33,6 +33,7 @@ impl Moment {
         let lower = text.trim().to_ascii_lowercase();
         // As `date +%s` prints it. In milliseconds that would be a day in 1970.
         let is_seconds = lower.len() == 10 && lower.bytes().all(|byte| byte.is_ascii_digit());
+        let lower = from_date_command(&lower).unwrap_or(lower);
         let moment = if lower == "now" {
             Some(Moment::Time(now))
         } else if let Some(rest) = lower.strip_prefix("before") {
@@ -49,6 +50,9 @@ impl Moment {
                 () if date(&format!("{lower}z")).is_some() => "add the time zone, such as Z or +02:00",
                 () if milliseconds(&lower).is_some() => "add the word ago, as in '2h ago'",
                 () if is_seconds => "a number counts milliseconds since 1970, so add 000; a zxid is written with 0x",
+                () if from_date_command(&text.to_ascii_lowercase()).is_some() => {
+                    "write the time zone as UTC, or as an offset such as +02:00"
+                }
                 () => FORMS,
             };
             format!("{:?} names no moment; {advice}", &text[..text.floor_char_boundary(64)])
@@ -85,6 +89,22 @@ fn milliseconds(text: &str) -> Option<i64> {
     sum
 }
 
+/// `mon dec 28 11:09:09 utc 2026`, as `date` and `zkCli.sh stat` print it, in a form that [`date`] reads.
+fn from_date_command(lower: &str) -> Option<String> {
+    const MONTHS: [&str; 12] = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"];
+    let words = Vec::from_iter(lower.split_whitespace());
+    let [_, month, day, clock, half @ .., zone, year] = &words[..] else { return None };
+    let month = MONTHS.iter().position(|name| name == month)? + 1;
+    let (hour, rest) = clock.split_once(':')?;
+    let hour = match (hour.parse::<u8>().ok()?, half) {
+        (hour, []) => hour,
+        (hour @ 1..=12, ["am"]) => hour % 12,
+        (hour @ 1..=12, ["pm"]) => hour % 12 + 12,
+        _ => return None,
+    };
+    Some(format!("{year}-{month:02}-{day:0>2} {hour:02}:{rest} {zone}"))
+}
+
 /// RFC 3339, and what `date`, logs and our own commands make of it: blanks, no seconds, `+0200`, `UTC`.
 fn date(lower: &str) -> Option<WallMs> {
     let (day, rest) = lower.split_at_checked(10)?;
@@ -99,6 +119,16 @@ fn date(lower: &str) -> Option<WallMs> {
     let seconds = if clock.len() == 5 { ":00" } else { "" };
     let time = OffsetDateTime::parse(&format!("{day}T{}{seconds}{zone}", clock.replace(',', ".")), &Rfc3339).ok()?;
     Some(WallMs((time.unix_timestamp() * 1000 + i64::from(time.millisecond())).max(0)))
+}
+
+/// A time that was asked for, in a refusal. One before 2001 was probably a number that was meant as something else.
+pub fn as_read(time: WallMs) -> String {
+    match time.0 {
+        ms @ 1..1_000_000_000_000 => {
+            format!("{} ({ms} is read as milliseconds since 1970; as a zxid write {ms:#x})", utc(time))
+        }
+        _ => utc(time),
+    }
 }
 
 /// `2026-12-25T03:47:58.123Z`. A time outside the calendar stays a number.
@@ -134,6 +164,9 @@ mod tests {
             "2026-02-28T21:30:00.000-05:30",
             "2026-03-01T03:00:00,000999999+00:00",
             "1772334000000",
+            "Sun Mar  1 03:00:00 UTC 2026",
+            "Sun Mar 01 06:00:00 +03 2026",
+            "Sat Feb 28 11:00:00 PM -04 2026",
             "now",
         ] {
             assert_eq!(parse(text), Ok(Moment::Time(WallMs(NOW))), "{text}");

@@ -18,8 +18,8 @@ impl Source<'_> {
         let timeline = self.timeline_for(top)?;
         let (from, why) = timeline.start()?;
         let (found, jump) = match at {
-            Moment::Time(time) if time < from.1 => return Err(Error::TooOld { from, why }),
-            Moment::Zxid(zxid) if zxid < from.0 => return Err(Error::TooOld { from, why }),
+            Moment::Time(time) if time < from.1 => return Err(Error::TooOld { asked: at, from, why }),
+            Moment::Zxid(zxid) if zxid < from.0 => return Err(Error::TooOld { asked: at, from, why }),
             // The beginning of an epoch is a zxid that clients see, but no transaction.
             Moment::Zxid(zxid) if zxid > self.through && zxid.counter() != 0 => {
                 return Err(Error::TooNew { newest: self.through });

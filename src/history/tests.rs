@@ -274,16 +274,20 @@ fn nothing_beyond_the_bounds_is_shown_and_the_error_names_the_oldest_time() {
     let mut server = Server::counting();
     assert_eq!(server.value(zxid(31)), Err(Error::TooNew { newest: Zxid(30) }));
     server.bounds.age_ms = 15_500;
-    let too_old = Error::TooOld { from: (Zxid(14), WallMs(14_500)), why: Start::Age };
-    assert!(too_old.to_string().contains("1970-01-01T00:00:14.500Z"));
-    assert_eq!([time(14_499), zxid(13)].map(|at| server.value(at)), [Err(too_old.clone()), Err(too_old)]);
+    let too_old = |asked| Error::TooOld { asked, from: (Zxid(14), WallMs(14_500)), why: Start::Age };
+    assert!(too_old(time(12_884_901_930)).to_string().contains("milliseconds since 1970; as a zxid write 0x30000002a"));
+    assert!(too_old(zxid(1)).to_string().contains("1970-01-01T00:00:14.500Z"));
+    assert_eq!(
+        [time(14_499), zxid(13)].map(|at| server.value(at)),
+        [time(14_499), zxid(13)].map(|at| Err(too_old(at)))
+    );
     assert_eq!([time(14_500), zxid(14)].map(|at| server.value(at)), [Ok(14), Ok(14)]);
     assert_eq!(server.zxids(&subtree("/"), None).0, Vec::from_iter(15..=30));
     server.bounds = Bounds { bytes: 4 * (16 << 10), ..Bounds::NONE };
-    assert!(matches!(server.value(zxid(18)), Err(Error::TooOld { from: (Zxid(20), _), why: Start::Bytes })));
+    assert!(matches!(server.value(zxid(18)), Err(Error::TooOld { from: (Zxid(20), _), why: Start::Bytes, .. })));
     server.bounds = Bounds::NONE;
     server.written.files.pop_first();
-    assert!(matches!(server.value(zxid(9)), Err(Error::TooOld { from: (Zxid(10), _), why: Start::Purged })));
+    assert!(matches!(server.value(zxid(9)), Err(Error::TooOld { from: (Zxid(10), _), why: Start::Purged, .. })));
     server.bounds.age_ms = 0;
     assert_eq!(server.value(zxid(30)), Err(Error::Off));
 }

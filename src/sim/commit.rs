@@ -56,6 +56,9 @@ pub struct Commits {
     pub upgrading: BTreeSet<i64>,
     /// Sessions whose end a member has begun for the operator. They need not have been silent.
     pub operator_ends: BTreeSet<i64>,
+    /// Sessions that reuse xids. Their writes are told apart by their values, of which these are committed.
+    pub shared_sessions: BTreeSet<i64>,
+    pub shared_values: BTreeSet<Vec<u8>>,
 }
 
 const SESSION_EXPIRED: i32 = -112;
@@ -86,6 +89,8 @@ impl Commits {
             local_sessions: false,
             upgrading: BTreeSet::new(),
             operator_ends: BTreeSet::new(),
+            shared_sessions: BTreeSet::new(),
+            shared_values: BTreeSet::new(),
         }
     }
 
@@ -129,6 +134,7 @@ impl Commits {
             // The leader notes a session's move.
             Txn::Error { code: SESSION_MOVED } if xid == -1 => return Ok(()),
             Txn::Delete { path, container: true } => return self.check_reaping(path, header.time.0),
+            _ if self.shared_sessions.contains(&session) => return self.check_shared(txn),
             _ => {}
         }
         let Some(sent) = self.sent.get(&(session, xid)) else {
@@ -176,6 +182,15 @@ impl Commits {
             Some(expected) if same_txn(&expected, txn) => Ok(()),
             Some(expected) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &expected, txn)) => Ok(()),
             expected => Err(format!("{op:?} of {ids:?} should have become {expected:?} (invariants 1, 11, 12, 13)")),
+        }
+    }
+
+    fn check_shared(&mut self, txn: &Txn<'_>) -> Result<(), String> {
+        match txn {
+            Txn::Multi(ops) => ops.iter().try_for_each(|op| self.check_shared(op)),
+            Txn::SetData { data: Some(value), .. } if self.shared_values.insert(value.to_vec()) => Ok(()),
+            Txn::Error { .. } => Ok(()),
+            _ => Err("it was done already, or nobody asked for it (invariant 1)".into()),
         }
     }
 

@@ -63,7 +63,13 @@ def writes(client, root):
                  (k.TRY_REMOVE, wire.path_version(b)), (wire.SET_DATA, wire.set_data(root, b"x")))
     same([done[:4], done[4].children, client.wait_events(2)], [[None, b, None, None], 0, [(DELETED, f"{a}/1/e"), (DELETED, a)]])
 
-    multi(client, create(a), create(f"{a}/open"), create(f"{a}/closed", acl=CLOSED))
+    # The rights are those that ZooKeeper's own operations would need.
+    multi(client, create(b), create(f"{b}/leaf", acl=CLOSED))
+    same([call(client, *k.limited(k.REMOVE_TREE, b, 9)), client.exists(b)], [None, None])
+    multi(client, create(a), create(f"{a}/open"), create(f"{a}/closed"), create(below := f"{a}/closed/below"))
+    client.ask(wire.SET_ACL, "", wire.set_acl(f"{a}/closed", CLOSED))
+    same([call(client, *it) for it in (create(below), create(f"{below}2"), k.limited(k.REMOVE_TREE, f"{below}2", 9))],
+         [below, k.NO_AUTH, None])
     same([call(client, *k.limited(k.REMOVE_TREE, a, 9)), len(client.children(a))], [k.NO_AUTH, 2])
     for path, names in ((f"{root}/many", [str(n) for n in range(3000)]), (f"{root}/long", [f"{n}{'x' * 400} " for n in range(1500)])):
         k.fill(client, path, names)
@@ -72,7 +78,7 @@ def writes(client, root):
             for name in "abc":
                 client.create(f"{path}/more/{name * 300_000}")
         before = len(client.children(path))
-        same([call(client, *k.limited(k.REMOVE_TREE, path, -1)), len(client.children(path))], [k.MARSHALLING, before])
+        same([call(client, *k.limited(k.REMOVE_TREE, path, -1)), len(client.children(path))], [k.NOT_EMPTY, before])
 
 
 def reads(client, root):
@@ -130,7 +136,7 @@ def announced(member):
         client.create("/keeper"), client.create("/keeper/mine")
         refused = (wire.CREATE, wire.create("/keeper/feature_flags")), (wire.SET_DATA, wire.set_data("/keeper/api_version"))
         same([call(client, *it) for it in refused], [k.BAD_ARGUMENTS] * 2)
-        same([client.children("/keeper"), client.get("/keeper/max_request_size")[0]], [["mine"], b"1048575"])
+        same([client.children("/keeper"), client.get("/keeper/max_request_size")[0]], [["mine"], b"0"])
     wait_for("all flags", lambda: flags(member) == ALL_FLAGS, 10)
     same([member.word("apiv"), "create_if_not_exists\t1\n" in member.word("ftfl")], ["2", True])
     zxid = member.word("csnp")

@@ -15,6 +15,7 @@ use ringkeeper_machines::replica::{Replica, State};
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::Frozen;
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -168,10 +169,9 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
 
 async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, Failure> {
     let rules = control.machines.replica(|replica, _, _| replica.tree().rules()).await?;
-    let field_bytes_max = control.config.client.field_bytes_max();
     let upload = Upload { body, piece: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
     let (state, mut permit) = aside(move || {
-        let read = ringkeeper_convert::read_backup(upload, rules, field_bytes_max, &mut |line| {
+        let read = ringkeeper_convert::read_backup(upload, rules, RECORD_BYTES_MAX, &mut |line| {
             tracing::info!("restore: {line}")
         });
         (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), permit)

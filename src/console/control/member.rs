@@ -37,6 +37,7 @@ pub(super) async fn show(State(control): State<Control>, Query(asked): Query<Ask
         "secure_client_port": port("secureClientPort"),
         "admin_ports": admin_ports.collect::<Map<_, _>>(),
         "version": replica.host.version,
+        "jute_maxbuffer": control.config.client.jute_max_buffer_bytes,
         "zxid": replica.last_zxid.to_string(),
         "ready": is_ready,
         "reason": reason,

@@ -104,7 +104,7 @@ pub(super) static GAUGES: &[Gauge] = &[
     gauge("max_latency", |it| whole(it.totals.latency_ms.max()), "longest time from a request to its reply, ms"),
     gauge("min_latency", |it| whole(it.totals.latency_ms.min()), "shortest time from a request to its reply, ms"),
     gauge("packets_received", |it| whole(it.totals.received), "handshakes, requests and four-letter words of clients"),
-    gauge("packets_sent", |it| whole(it.totals.sent), "replies and watch events"),
+    gauge("packets_sent", |it| whole(it.totals.sent), "replies, watch events and answers to four-letter words"),
     gauge("num_alive_connections", |it| whole(it.totals.connections), "connections of clients"),
     gauge("outstanding_requests", |it| whole(it.totals.outstanding), "requests that are not answered yet"),
     gauge("uptime", |it| whole(it.replica.uptime_ms), "time since the start, ms"),

@@ -62,6 +62,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     let ensemble = settings.ensemble.take();
     let mut core =
         Core::new(state, position, settings, SnapshotsOnDisk { kept, loaded: snapshot }, unreadable, seed, now);
+    core.snapshots.on_replayed(replayed, recent.replayed_bytes);
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
         Member::start(settings, epochs, recent.records.into(), snapshot_count, seed, turn)
@@ -145,6 +146,8 @@ fn position_beyond(inventory: &Inventory, noted: &ProgressNote, journal: u64) ->
 struct RecentRecords {
     count_max: usize,
     bytes: usize,
+    /// Of all records, kept or not.
+    replayed_bytes: u64,
     records: VecDeque<(Zxid, Bytes)>,
 }
 
@@ -153,10 +156,11 @@ const RECENT_BYTES_MAX: usize = 32 << 20;
 
 impl RecentRecords {
     fn new(count_max: usize) -> RecentRecords {
-        RecentRecords { count_max, bytes: 0, records: VecDeque::new() }
+        RecentRecords { count_max, bytes: 0, replayed_bytes: 0, records: VecDeque::new() }
     }
 
     fn push(&mut self, zxid: Zxid, record: &[u8]) {
+        self.replayed_bytes += record.len() as u64;
         if self.count_max == 0 {
             return;
         }

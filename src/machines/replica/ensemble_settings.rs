@@ -59,7 +59,8 @@ pub struct EnsembleSettings {
     /// Members may have several addresses; decides which preamble is sent (`multiAddress.enabled`).
     pub multi_address: bool,
     pub empty_disk: EmptyDisk,
-    /// The longest field of a packet between members, in bytes (`jute.maxbuffer` and its extra size).
+    /// The longest field of a packet that this member makes, in bytes (`jute.maxbuffer` and its extra size). It takes
+    /// longer ones: what the ensemble has committed under a higher limit must reach every member.
     pub field_bytes_max: usize,
 }
 

@@ -19,6 +19,8 @@ use super::queue::{Form, Pending, Submitted};
 use super::serve::RequestMeta;
 use super::{Effects, Shard, budget, mark_dirty};
 
+const OUT_OF_ORDER: &str = "an answer has come out of order; is its session in use on another connection?";
+
 impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that
     /// waited for it: so they see exactly the state after their client's write (parity WA-40, W-14).
@@ -157,8 +159,7 @@ impl Shard {
                 self.reply_to_words(&[conn], String::from_utf8_lossy(text).into_owned(), now, out);
             }
             (AnswerKind::Hangup, _) => self.close(conn, out),
-            // No connection can be waiting for this answer. It comes from our own replica, so this is a bug.
-            (kind, phase) => panic!("answer {kind:?} to a connection that is {phase:?}"),
+            _ => self.close_for_fault(conn, OUT_OF_ORDER, now, out),
         }
     }
 
@@ -213,10 +214,9 @@ impl Shard {
     ) {
         let applied = self.applied;
         let Some(c) = self.conns.get_mut(conn) else { return };
-        let Some(Submitted { xid: expected, op, form, bytes, arrived }) = c.queue.pop_submitted() else {
-            panic!("a reply to {xid:?} for {conn:?}, a connection that waits for none: {body:?}");
+        let Some(Submitted { op, form, bytes, arrived, .. }) = c.queue.pop_submitted(xid) else {
+            return self.close_for_fault(conn, OUT_OF_ORDER, now, out);
         };
-        assert_eq!(xid, expected, "replies come in the order of the requests");
         let start = c.output.len();
         if form != Form::Plain {
             error = write_keeper_reply(&mut self.keeper_requests, c, (xid, applied, form), (error, body));

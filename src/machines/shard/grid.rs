@@ -1,7 +1,6 @@
 //! The grid of a connection: its phases, and all events in each of them.
 //!
-//! `=`: nothing changes. `.`: ignored, because the connection is closed already. `x`: the connection is closed. `!`:
-//! can happen only by a bug in the replica.
+//! `=`: nothing changes. `.`: ignored, because the connection is closed already. `x`: the connection is closed.
 
 use ringkeeper_state::mail::{AnswerKind, ReplicaReport, Service, SurveyKind, ToShard};
 use ringkeeper_wire::base::{ConnId, SessionId, assert_grid};
@@ -11,10 +10,10 @@ use super::tests::rig::*;
 use crate::admin::Survey;
 
 const GRID: &str = "            word        handshake   request     reply       granted     refused     hangup      report      service     peer_gone
-Accepted    Asking      Connecting  x           !           !           !           x           =           =           Gone
-Connecting  =           =           =           !           Live        x           x           =           x           Gone
-Live        x           x           =           !           !           !           x           =           x           Gone
-Asking      =           =           =           !           !           !           x           x           =           Gone
+Accepted    Asking      Connecting  x           x           x           x           x           =           =           Gone
+Connecting  =           =           =           x           Live        x           x           =           x           Gone
+Live        x           x           =           x           x           x           x           =           x           Gone
+Asking      =           =           =           x           x           x           x           x           =           Gone
 Closing     .           .           .           .           .           .           .           .           .           Gone
 ";
 

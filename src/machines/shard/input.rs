@@ -183,6 +183,7 @@ impl Shard {
         } else {
             let text = if is_allowed { "imok".to_owned() } else { admin::not_whitelisted(word) };
             c.output.extend_from_slice(text.as_bytes());
+            self.stats.sent += 1;
             mark_dirty(c, out);
             self.close(conn, out);
         }
@@ -382,6 +383,7 @@ impl Shard {
             return self.refuse(conn, xid, ErrorCode::ThrottledOp, out);
         }
         let origin = self.origin(conn);
+        let bytes = payload.len() + if op == OpCode::SetAcl { self.copied_by_set_acl(payload) } else { 0 };
         let Some(c) = self.conns.get_mut(conn) else { return };
         let body = if form == Form::Plain {
             // One allocation serves many requests: each takes its part of the arena.
@@ -394,9 +396,17 @@ impl Shard {
             keep_request(&mut self.keeper_requests, conn, form, payload)
         };
         self.metrics.count(Counter::RequestCommitQueued);
-        c.queue.push(Pending::Submitted(Submitted { xid, op, form, bytes: payload.len() as u32, arrived: now.mono }));
+        c.queue.push(Pending::Submitted(Submitted { xid, op, form, bytes: bytes as u32, arrived: now.mono }));
         out.mail.push(ToReplica::Submit(Submit { origin, session: c.session, xid, op, body, ids: c.ids.clone() }));
-        self.outstanding.add(payload.len());
+        self.outstanding.add(bytes);
+    }
+
+    /// Every member copies the znode's value for a setACL, so the request counts like a write of that value. The znode
+    /// may be about to get a longer one.
+    #[cold]
+    fn copied_by_set_acl(&self, payload: &[u8]) -> usize {
+        let path = Reader::new(&payload[RequestHeader::BYTES..]).string().unwrap_or_default();
+        self.tree.get(&path).map_or(0, |node| node.znode().data_len()).max(limits::CONN_PENDING_BYTES_MAX / 128)
     }
 
     /// Answers with an error, behind all earlier answers.

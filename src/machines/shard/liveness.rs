@@ -52,7 +52,7 @@ impl Touches {
 
     /// Returns the report, and begins the next one.
     fn take(&mut self) -> Vec<(SessionId, Instant)> {
-        self.report = self.report.wrapping_add(1);
+        self.report = self.report.checked_add(1).unwrap_or(1);
         std::mem::take(&mut self.sessions)
     }
 }

@@ -5,6 +5,8 @@
 //!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)
 //!                                                  -> burst.rs (the same for plain reads, many at a time)
 //!                                                  -> wider_reads.rs, pages.rs (multiRead, and lists beyond ZooKeeper's)
+//!                                                     reading.rs, later_events.rs, long_reply.rs (their slices)
+//!                                                  -> oversized.rs (requests above jute.maxbuffer)
 //!                                                  -> Submit   (writes, sync: to the replica)
 //!   mail  -> commit.rs (absorb, fire watches, answer, then the requests that waited behind the answer)
 //! ```
@@ -137,6 +139,7 @@ pub struct Shard {
     /// Buffers for firing watches, kept so that an event allocates nothing.
     watcher_scratch: Vec<Watcher>,
     event_scratch: Vec<u8>,
+    verdicts: watches::Verdicts,
     stats: ShardStats,
     metrics: Metrics,
     /// Answers of the replica that `stats` and `metrics` do not have yet. `None` between two batches.
@@ -218,6 +221,7 @@ impl Shard {
             arena: BytesMut::new(),
             watcher_scratch: Vec::new(),
             event_scratch: Vec::new(),
+            verdicts: watches::Verdicts::default(),
             stats: ShardStats::default(),
             metrics: Metrics::default(),
             replicated: None,

@@ -100,10 +100,13 @@ impl RequestQueue {
         Some(front)
     }
 
-    /// Takes the first request, if the replica has it.
+    /// Takes the first request, if the replica has it and it has this xid.
     #[inline(always)]
-    pub fn pop_submitted(&mut self) -> Option<Submitted> {
+    pub fn pop_submitted(&mut self, xid: Xid) -> Option<Submitted> {
         let &Pending::Submitted(submitted) = self.front()? else { return None };
+        if submitted.xid != xid {
+            return None;
+        }
         self.pop();
         Some(submitted)
     }

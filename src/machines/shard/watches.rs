@@ -1,6 +1,6 @@
 //! The watches of connections: setting them again after a reconnect, checking and removing them, and sending events.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -22,6 +22,27 @@ pub(super) fn check(table: &WatchTable, watcher: Watcher, path: &str, kind: i32)
 pub(super) fn remove(table: &mut WatchTable, watcher: Watcher, path: &str, kind: i32) -> Result<(), ErrorCode> {
     let kind = WatcherKind::from_i32(kind).ok_or(ErrorCode::MarshallingError)?;
     if table.disarm(watcher, path, kind) { Ok(()) } else { Err(ErrorCode::NoWatcher) }
+}
+
+/// An ACL that takes more comparisons with a watcher's identities is checked once for each transaction.
+const COMPARISONS_MAX: usize = 16;
+
+/// Which watchers long ACLs let read, during one transaction. A multi may change the same znode thousands of times.
+#[derive(Default)]
+pub(super) struct Verdicts {
+    zxid: Zxid,
+    known: BTreeMap<(Watcher, AclId), bool>,
+}
+
+impl Verdicts {
+    const KNOWN_MAX: usize = 1 << 16;
+
+    fn of(&mut self, key: (Watcher, AclId), zxid: Zxid, judge: impl FnOnce() -> bool) -> bool {
+        if std::mem::replace(&mut self.zxid, zxid) != zxid || self.known.len() > Verdicts::KNOWN_MAX {
+            self.known.clear();
+        }
+        *self.known.entry(key).or_insert_with(judge)
+    }
 }
 
 /// The watches that a client has brought from its last connection, and that are not set yet.
@@ -148,11 +169,21 @@ impl Shard {
     fn send_event(&mut self, hit: &[Watcher], kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
         self.event_scratch.clear();
         reply::event(&mut self.event_scratch, zxid, kind, path);
-        let list = self.tree.get(path).filter(|node| node.acl_id() != AclId::OPEN).map(|node| node.acl());
+        let list = self
+            .tree
+            .get(path)
+            .filter(|node| node.acl_id() != AclId::OPEN)
+            .map(|node| (node.acl_id(), self.tree.acl_list(node.acl_id()).clone()));
         let mut full = Vec::new();
         for watcher in hit {
             let Some(c) = self.conns.in_slot(*watcher) else { continue };
-            if list.is_some_and(|list| !acl::permits(list, &c.ids, Perms::READ, &self.settings.auth)) {
+            let permits = |list| acl::permits(list, &c.ids, Perms::READ, &self.settings.auth);
+            let may_read = match &list {
+                None => true,
+                Some((_, list)) if list.len() * c.ids.len() <= COMPARISONS_MAX => permits(list),
+                Some((id, list)) => self.verdicts.of((*watcher, *id), zxid, || permits(list)),
+            };
+            if !may_read {
                 continue;
             }
             // Events of changes after the list began come behind the list.
@@ -172,6 +203,8 @@ impl Shard {
             }
             if has_grown {
                 self.conns.recount(conn);
+                // One transaction can have gigabytes of events.
+                self.enforce_memory_limit(now, out);
             }
         }
         for conn in full {

@@ -61,6 +61,7 @@ impl WordReplies {
 impl Shard {
     /// Sends `text` to these connections, and closes them.
     pub(super) fn reply_to_words(&mut self, callers: &[ConnId], text: String, now: Now, out: &mut Effects) {
+        self.stats.sent += callers.len() as u64;
         let text = Arc::new(text);
         if text.len() <= SMALL_REPLY_BYTES {
             return callers.iter().for_each(|conn| self.send_piece(*conn, &text, 0, now, out));

@@ -41,8 +41,8 @@ pub fn add(
 ) -> BackgroundDisk {
     bulk.serve(Job::Chores, executor, async move |lane, mut tasks, news| {
         let mut meter = SpaceMeter::new(settings.dirs.clone());
-        let mut worker = Worker { lane, settings, activity, spare, news, room, snapshot: None };
-        while let Some(task) = tasks.recv().await {
+        let mut worker = Worker { lane: lane.clone(), settings, activity, spare, news, room, snapshot: None };
+        while let Some(task) = lane.idle(tasks.recv()).await {
             match task {
                 BackgroundTask::Measure(order) => meter = worker.measure(meter, order).await,
                 BackgroundTask::Effect(effect) => {

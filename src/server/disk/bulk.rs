@@ -17,7 +17,7 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
-use std::task::Waker;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 use std::{future, io, thread};
 
@@ -25,6 +25,7 @@ use glommio::{Latency, Shares};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
+use super::idle::Alarm;
 use crate::executor::helper::News;
 use crate::executor::placement;
 use crate::executor::wake::Wake;
@@ -79,6 +80,7 @@ type Task = Box<dyn FnOnce(Lane) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 pub struct Lane {
     /// The thread for its blocking calls. `None`: it has a thread of its own.
     calls: Option<mpsc::Sender<Call>>,
+    alarm: Option<Arc<Alarm>>,
 }
 
 impl Lane {
@@ -92,6 +94,14 @@ impl Lane {
         let (result, awaited) = oneshot::channel();
         let _ = calls.send(Box::new(move || drop(result.send(call()))));
         awaited.await.expect("the thread lives as long as this lane")
+    }
+
+    /// Waits for the next work. A timer in `news` may be late by a [`NUDGE`].
+    pub async fn idle<T>(&self, news: impl Future<Output = T>) -> T {
+        match &self.alarm {
+            Some(alarm) => alarm.idle(news).await,
+            None => news.await,
+        }
     }
 
     pub async fn sleep(&self, time: Duration) {
@@ -166,7 +176,7 @@ impl Bulk {
         let ((urgent, urgent_calls), (idle, idle_calls)) = (mpsc::channel::<Call>(), mpsc::channel::<Call>());
         spawn("disk-names", true, move || call_and_nudge(&urgent_calls, &nudge))?;
         spawn("disk-idle", false, move || idle_calls.into_iter().for_each(|call| call()))?;
-        let lane = |job: Job| Lane { calls: Some(if job.is_urgent() { &urgent } else { &idle }.clone()) };
+        let lane = |job: Job| Lane { calls: Some(if job.is_urgent() { &urgent } else { &idle }.clone()), alarm: None };
         let _ = executor.send(self.tasks.into_iter().map(|(job, task)| (job, task, lane(job))).collect());
         Ok(())
     }
@@ -181,22 +191,37 @@ fn start_executor() -> io::Result<Option<(mpsc::Sender<Placed>, Waker)>> {
         let Some(executor) = placement::glommio_executor(None) else { return };
         executor.run(async {
             let (sender, tasks) = mpsc::channel::<Placed>();
-            let _ = started.send((sender, lasting_waker().await));
-            for task in tasks.recv().into_iter().flatten().map(spawn_task).collect::<Vec<_>>() {
-                task.await;
+            let main = lasting_waker().await;
+            let nudge = Alarm::new(main.clone(), main.clone());
+            let _ = started.send((sender, nudge.clone().into()));
+            let mut running = Vec::new();
+            for placed in tasks.recv().into_iter().flatten() {
+                running.push(spawn_task(placed, main.clone()).await);
             }
+            future::poll_fn(|context| {
+                running.retain_mut(|(task, _)| Pin::new(task).poll(context).is_pending());
+                if running.is_empty() {
+                    return Poll::Ready(());
+                }
+                nudge.sleep_while_idle(running.iter().map(|(_, alarm)| &**alarm));
+                Poll::Pending
+            })
+            .await;
         });
     })?;
     Ok(outcome.recv().ok())
 }
 
-fn spawn_task((job, task, lane): (Job, Task, Lane)) -> glommio::Task<()> {
+async fn spawn_task((job, task, lane): (Job, Task, Lane), main: Waker) -> (glommio::Task<()>, Arc<Alarm>) {
+    let (tell, alarm) = oneshot::channel();
     let queue = glommio::executor().create_task_queue(job.shares(), Latency::NotImportant, job.name());
     let task = async move {
-        lasting_waker().await;
-        task(lane).await;
+        let alarm = Alarm::new(lasting_waker().await, main);
+        let _ = tell.send(alarm.clone());
+        task(Lane { alarm: Some(alarm), ..lane }).await;
     };
-    glommio::spawn_local_into(task, queue).expect("the queue has just been made")
+    let task = glommio::spawn_local_into(task, queue).expect("the queue has just been made");
+    (task, alarm.await.expect("a task tells it first"))
 }
 
 /// The calling task's waker. One copy is never dropped, because glommio 0.9.0 may free a task that ends while another
@@ -219,7 +244,7 @@ fn call_and_nudge(calls: &mpsc::Receiver<Call>, executor: &Waker) {
 
 fn start_thread(job: Job, task: Task) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-    spawn(job.name(), job.is_urgent(), move || runtime.block_on(task(Lane { calls: None })))
+    spawn(job.name(), job.is_urgent(), move || runtime.block_on(task(Lane { calls: None, alarm: None })))
 }
 
 fn spawn(name: &str, is_urgent: bool, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
@@ -274,7 +299,7 @@ mod tests {
             });
             let (done, results) = mpsc::channel();
             let chores = bulk.serve::<u8, ()>(Job::Chores, Wake::new().unwrap(), async move |lane, mut requests, _| {
-                while let Some(number) = requests.recv().await {
+                while let Some(number) = lane.idle(requests.recv()).await {
                     lane.sleep(Duration::from_millis(1)).await;
                     done.send(lane.unblock(move || number).await).unwrap();
                 }

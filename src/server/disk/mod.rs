@@ -6,7 +6,7 @@
 //! | `direct_read.rs` | `journal-load` | reads the large files of a start |
 //! | `snapshot_load.rs` | `snapshot-load` | makes the znodes of a snapshot on several cores |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
-//! | `bulk.rs`, `bulk_file.rs` | `disk` | the glommio executor of the tasks, and their files |
+//! | `bulk.rs`, `bulk_file.rs`, `idle.rs` | `disk` | the glommio executor of the tasks, their files, and its sleep |
 //! | `background.rs`, `new_segment.rs` | task `disk-chores` | new segments, snapshots, deletions |
 //! | `room.rs`, `set_aside.rs` | task `disk-chores` | free space, and the data that is kept while there is some |
 //! | `snapshot_check.rs` | task `snapshot-check` | reads a new snapshot back |
@@ -32,6 +32,7 @@ pub mod effects;
 pub mod epochs;
 pub mod files;
 pub mod identity;
+mod idle;
 mod journal_file;
 #[allow(unsafe_code)]
 pub mod journal_thread;

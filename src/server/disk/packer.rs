@@ -113,7 +113,7 @@ impl Packer {
                 lane.sleep(RETRY).await;
                 Err(TryRecvError::Empty)
             };
-            match async { written.recv().await.ok_or(TryRecvError::Disconnected) }.or(timeout).await {
+            match lane.idle(async { written.recv().await.ok_or(TryRecvError::Disconnected) }.or(timeout)).await {
                 Ok(segment) => self.close_before(segment).await,
                 Err(TryRecvError::Empty) => {}
                 Err(TryRecvError::Disconnected) => return false,

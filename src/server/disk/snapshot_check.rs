@@ -26,7 +26,7 @@ const WORK_MIN: Duration = Duration::from_millis(1);
 
 pub fn add(bulk: &mut Bulk, dirs: DataDirs, executor: Arc<Wake>) -> Port<Zxid, DiskNews> {
     bulk.serve(Job::Check, executor, async move |lane, mut requests, news| {
-        while let Some(zxid) = requests.recv().await {
+        while let Some(zxid) = lane.idle(requests.recv()).await {
             let outcome = match check(&lane, dirs.snapshot_path(zxid), zxid).await {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {

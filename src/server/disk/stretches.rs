@@ -36,7 +36,11 @@ async fn read(
     let mut stretches: BTreeMap<LinkId, Stretch> = BTreeMap::new();
     loop {
         let is_busy = stretches.values().any(Stretch::is_busy);
-        let next = if is_busy { requests.try_recv() } else { requests.recv().await.ok_or(TryRecvError::Disconnected) };
+        let next = if is_busy {
+            requests.try_recv()
+        } else {
+            lane.idle(requests.recv()).await.ok_or(TryRecvError::Disconnected)
+        };
         match next {
             Ok(StretchEffect::Read(order)) => {
                 stretches.insert(order.link, Stretch::new(order));

@@ -101,6 +101,8 @@ pub struct Driver<S, R> {
     shard_mail: Vec<ToShard>,
     news: Vec<DiskNews>,
     shard_tick_due: bool,
+    /// Since when too much mail waits for the shards.
+    backlog_since: Option<Instant>,
     /// The last turn left work for the next one.
     work_left: bool,
     announced_serving: bool,
@@ -181,6 +183,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             shard_mail: Vec::new(),
             news: Vec::new(),
             shard_tick_due: false,
+            backlog_since: None,
             work_left: false,
             announced_serving: false,
             announced_quiet: false,
@@ -334,6 +337,13 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn on_tick(&mut self, now: Now, read_all: bool) {
         let due = std::mem::take(&mut self.tick_due);
         if due && let Some(replica) = &mut self.replica {
+            // By time, because clients can fill a mailbox in a moment.
+            let is_full = replica.to_shards.backlog() > limits::SHARD_BACKLOG_MAX;
+            self.backlog_since = is_full.then(|| self.backlog_since.unwrap_or(now.mono));
+            if self.backlog_since.is_some_and(|since| now.mono.millis_since(since) > limits::SHARD_BACKLOG_MS) {
+                let why = "a core that serves clients has not worked for too long: is its processor shared or stopped?";
+                self.stop.halt(why.to_owned());
+            }
             if let Some(facts) = replica.host.take() {
                 replica.machine.on_host(facts);
             }
@@ -450,12 +460,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     /// Sends the replica's mail to all shards. Returns how many messages went to other executors.
     fn deliver_to_shards(&mut self) -> usize {
         let Some(replica) = &mut self.replica else { return 0 };
-        let sent = replica.to_shards.deliver(&mut self.shard_mail);
-        if replica.to_shards.backlog() > limits::SHARD_BACKLOG_MAX {
-            let why = "a core that serves clients has not worked for too long: is its processor shared or stopped?";
-            self.stop.halt(why.to_owned());
-        }
-        sent
+        replica.to_shards.deliver(&mut self.shard_mail)
     }
 
     /// Sends the turn's mail to other executors: one batch and at most one wake for each. Returns whether any was sent.

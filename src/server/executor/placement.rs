@@ -65,6 +65,8 @@ pub fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
         .ring_depth(RING_DEPTH)
         .preempt_timer(SLICE)
         .blocking_thread_pool_placement(PoolPlacement::Custom(Vec::new()));
+    // Without enough locked memory glommio warns that it cannot register its buffers. It works as well without them.
+    let _quiet = tracing::dispatcher::set_default(&tracing::Dispatch::none());
     glommio_may_start().then(|| builder.make().ok())?
 }
 

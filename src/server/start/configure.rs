@@ -266,6 +266,7 @@ fn boot(
             "an unfinished write at the journal's end was cut off; nothing in it was acknowledged"
         );
     }
+    warn_of_long_values(&booted.replica, config);
     let applied = booted.replica.last_committed();
     let pool = Pool::default();
     let passwords =
@@ -283,6 +284,19 @@ fn boot(
         })
         .collect();
     Ok(Booted { replica: booted.replica, shards, says: booted.effects })
+}
+
+fn warn_of_long_values(replica: &Replica, config: &Config) {
+    let bytes_max = config.client.jute_max_buffer_bytes as usize;
+    if let Some(node) = replica.tree().longest_value_above(bytes_max) {
+        tracing::warn!(
+            code = "RK4009",
+            path = node.path(),
+            bytes = node.znode().data_len(),
+            bytes_max,
+            "a value is longer than jute.maxbuffer: it is served, but no client can write such a value here"
+        );
+    }
 }
 
 /// The data directories, timed: the moments of the reads show how long the parts of a boot took.

@@ -525,9 +525,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let client_listeners = Arc::new(News::new(wakes[at[0]].clone()));
         let mut acceptor =
             Acceptor::new((listeners, client_listeners.clone()), routes, loads, setup.admission.clone(), descriptors)?;
-        acceptor.reserve_descriptors(
-            setup.http_descriptors + if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 },
-        );
+        acceptor.reserve_descriptors(own_descriptors(setup));
         assignments[at[0]].shard.as_mut().expect("placed above").acceptor = Some(acceptor);
         let (wake, dirs, mut bulk) = (&wakes[replica_at], disk.dirs.clone(), Bulk::default());
         let ensemble = join_ensemble(setup, (peer_listeners, client_listeners), wake, &dirs, &mut bulk)?;
@@ -571,6 +569,12 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let least = all.into_iter().max_by_key(|backend| backend.missing.is_some()).expect("a server has an executor");
         Ok((threads, least))
     }
+}
+
+/// The file descriptors that clients must leave to the executors and to the other ports.
+fn own_descriptors(setup: &Setup) -> usize {
+    let for_peers = if setup.peers.is_some() { peers::DESCRIPTORS_MAX } else { 0 };
+    setup.places.len() * limits::EXECUTOR_DESCRIPTORS + setup.http_descriptors + for_peers
 }
 
 /// An executor's whole life.

@@ -57,6 +57,7 @@ mod recovery;
 mod restores;
 mod serving;
 mod shards;
+mod shared_session;
 mod standalone_expiry;
 mod targeted_faults;
 #[cfg(test)]

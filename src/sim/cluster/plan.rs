@@ -476,6 +476,8 @@ impl Plan {
                 offered: None,
             }),
             drain_per_second: 1,
+            // Less than some transactions of the other members have.
+            field_bytes_max: if member == 1 { 1024 } else { defaults.field_bytes_max },
             epoch_txns_max: self.epoch_txns_max,
             leader_serves: self.leader_serves,
             local_sessions: self.local_sessions,

@@ -20,6 +20,7 @@ use super::member::Member;
 use super::network::{Network, OnWire};
 use super::past::PastChecker;
 use super::plan::Plan;
+use super::shared_session::SharedSession;
 use super::standalone_expiry::StandaloneExpiryChecker;
 use crate::client::Client;
 use crate::commit::Commits;
@@ -104,6 +105,8 @@ pub enum WorldEvent {
     Operator,
     /// The operator ends a session.
     EndSession,
+    /// A client uses its session on several connections.
+    SharedSession,
     /// A hostile peer acts.
     HostilePeer,
     HostileSends {
@@ -177,6 +180,7 @@ pub struct Cluster<M: Machine> {
     pub(super) network: Network,
     pub(super) hostile_peer: HostilePeer,
     pub(super) hostile_rng: Rng,
+    pub(super) shared: SharedSession,
     pub(super) history: History,
     pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) next_link: u64,
@@ -244,6 +248,7 @@ impl<M: Machine> Cluster<M> {
             network: Network::default(),
             hostile_peer: HostilePeer::default(),
             hostile_rng: root.fork(),
+            shared: SharedSession::new(options.seed),
             connections: BTreeMap::new(),
             next_link: 1,
             homes: vec![None; clients.len()],
@@ -297,6 +302,9 @@ impl<M: Machine> Cluster<M> {
         for client in 0..self.clients.len() {
             let at = self.rng.below(500_000);
             self.schedule_in(at, WorldEvent::Act { client });
+        }
+        if self.shares_a_session() {
+            self.schedule_in(300_000, WorldEvent::SharedSession);
         }
         if self.ends_sessions() {
             self.schedule_in(300_000, WorldEvent::EndSession);
@@ -396,6 +404,7 @@ impl<M: Machine> Cluster<M> {
             WorldEvent::Act { client } => self.act(client),
             WorldEvent::Operator => self.operate(),
             WorldEvent::EndSession => self.end_a_session(),
+            WorldEvent::SharedSession => self.use_shared_session(),
             WorldEvent::Chaos => self.chaos(),
             WorldEvent::HostilePeer => self.hostile_acts(),
             WorldEvent::HostileSends { member, link, bytes } => self.hostile_sends(member, link, &bytes),

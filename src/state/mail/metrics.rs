@@ -386,7 +386,7 @@ impl Sampled {
 /// The name under which a new namespace is counted, if `count` are known already. Their number and the length of their
 /// names are limited, because clients choose them and `mntr` prints them all.
 pub fn counted_as(namespace: &str, count: usize) -> &str {
-    const OTHERS: &str = "(others)";
+    const OTHERS: &str = "_others_";
     // The last place is kept for the others.
     let is_told_apart = namespace.len() <= limits::NAMESPACE_BYTES_MAX && count + 1 < limits::NAMESPACES_MAX;
     if is_told_apart { namespace } else { OTHERS }

@@ -179,6 +179,7 @@ impl Tree {
         self.bytes = self.bytes.wrapping_add_signed(grown);
         if grown != 0 {
             self.slab.count_below(parent, 0, grown);
+            self.long_values.on_resized(slot, was.data_len(), bytes);
         }
         self.undo.note(|| UndoStep::Replaced { slot, was });
     }
@@ -205,6 +206,7 @@ impl Tree {
     #[inline(always)]
     pub(super) fn list(&mut self, slot: u32, node: &Znode) {
         self.bytes += node.content().len() as u64;
+        self.long_values.on_resized(slot, 0, node.data_len());
         match node.kind(self.rules) {
             ZnodeKind::Persistent => {}
             ZnodeKind::Ephemeral(session) => {
@@ -219,6 +221,7 @@ impl Tree {
 
     fn count_out(&mut self, slot: u32, node: &Znode) {
         self.bytes -= node.content().len() as u64;
+        self.long_values.on_resized(slot, node.data_len(), 0);
         if !self.follows {
             self.digests.leave(slot);
         }

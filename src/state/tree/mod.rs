@@ -12,6 +12,7 @@
 //! | `edit` | the few ways the index changes, each undoable and seen by an open snapshot |
 //! | `apply`, `change` | from a transaction to its changes; how a shard's tree follows them |
 //! | `quota`, `digest`, `acl_table` | what `apply` maintains beside the znodes |
+//! | `long_values` | the znodes with the longest values |
 //! | `weight` | the memory that a tree takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
@@ -35,6 +36,7 @@ mod info;
 mod ip;
 mod listing;
 mod loader;
+mod long_values;
 #[cfg(test)]
 mod model;
 mod names;

@@ -8,6 +8,7 @@ use ringkeeper_wire::base::{Acl, AclList, Id, Perms, SessionId, Stat, Zxid, path
 use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
+use super::long_values::LongValues;
 use super::names::{Names, PathHash};
 use super::prefetch::Prefetched;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
@@ -34,6 +35,7 @@ pub struct Tree {
     pub(super) quotas: BTreeSet<Box<str>>,
     /// Bytes of all paths and data.
     pub(super) bytes: u64,
+    pub(super) long_values: LongValues,
     pub(super) digests: Digests,
     /// A shard's copy: it keeps no digest, no quota paths, no count of an ACL list's users.
     pub(super) follows: bool,
@@ -67,6 +69,7 @@ impl Tree {
             removables: BTreeSet::new(),
             quotas: BTreeSet::new(),
             bytes: 0,
+            long_values: LongValues::default(),
             digests: Digests::default(),
             follows: false,
             undo: Undo::default(),
@@ -107,6 +110,7 @@ impl Tree {
             removables: self.removables.clone(),
             quotas: BTreeSet::new(),
             bytes: self.bytes,
+            long_values: self.long_values.clone(),
             digests: Digests::default(),
             follows: true,
             undo: Undo::default(),

@@ -12,6 +12,8 @@ use serde_json::Value;
 use super::ask;
 use crate::admin_list;
 
+const APACHES_MAXBUFFER: u64 = 0xfffff;
+
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct AdminAddress {
     /// `http://`, `https://`, or empty.
@@ -58,6 +60,7 @@ pub struct Identity {
     pub admin_ports: BTreeMap<ServerId, PeerAddress>,
     pub version: Option<String>,
     pub zxid: Option<String>,
+    pub jute_maxbuffer: Option<u64>,
     /// Why clients should not go there.
     pub unready: Option<String>,
     election_port: Option<u16>,
@@ -90,6 +93,7 @@ impl Identity {
             admin_ports: admin_ports.filter_map(admin_port).collect(),
             version: text(&told["version"]),
             zxid: text(&told["zxid"]),
+            jute_maxbuffer: told["jute_maxbuffer"].as_u64(),
             unready: text(&told["reason"]).filter(|_| told["ready"] == false),
         }
     }
@@ -113,6 +117,10 @@ impl Identity {
             client_port: options.tls.is_none().then(|| plain_port().or_else(only_port)).flatten(),
             version: text(&optional("/commands/environment")["zookeeper.version"]),
             zxid: text(&state["last_zxid"]),
+            jute_maxbuffer: match properties["jute.maxbuffer"].as_str() {
+                Some(text) => text.parse().ok(),
+                None => properties["java.vm.name"].is_string().then_some(APACHES_MAXBUFFER),
+            },
             election_port: state["election_address"]["all_ports"].get(0).and_then(port),
             ..Identity::default()
         })

@@ -312,6 +312,15 @@ impl Server {
         self.admin.as_ref().ok().map(|admin| &admin.identity)
     }
 
+    /// Releases before 0.3 tell it only on their health page.
+    pub fn jute_maxbuffer(&self) -> Option<u64> {
+        let admin = self.admin.as_ref().ok()?;
+        admin.identity.jute_maxbuffer.or_else(|| {
+            let settings = admin.health.as_ref().ok()?["settings"].as_array()?;
+            settings.iter().find(|it| it["key"] == "jute.maxbuffer")?["value"].as_str()?.parse().ok()
+        })
+    }
+
     pub fn version(&self) -> Option<&str> {
         self.srvr.field("Zookeeper version").or_else(|| self.identity()?.version.as_deref())
     }

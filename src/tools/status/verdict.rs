@@ -1,6 +1,6 @@
 //! What the answers mean: the condition of the ensemble, what is wrong, and the next step. Asks nobody.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll};
@@ -82,6 +82,7 @@ pub fn judge(observed: &Observed) -> Verdict {
     };
     if worst != Some(Condition::NobodyAnswers) {
         of_sessions(observed, &mut found);
+        of_limits(observed, &mut found);
         of_health(observed, &mut found);
     }
     found.0.sort_by_key(|it| it.level);
@@ -251,6 +252,19 @@ fn of_sessions(observed: &Observed, found: &mut Findings) {
             Error::Unreachable(why) => found.add(Level::Problem, None, why, "Read that server's log."),
             other => found.add(Level::Note, None, format!("no session could be used: {other}"), "Check the login."),
         }
+    }
+}
+
+fn of_limits(observed: &Observed, found: &mut Findings) {
+    let mut servers = BTreeMap::<u64, Vec<String>>::new();
+    for (limit, name) in observed.servers.iter().filter_map(|it| Some((it.jute_maxbuffer()?, it.name()))) {
+        servers.entry(limit).or_default().push(name);
+    }
+    if servers.len() > 1 {
+        let each = Vec::from_iter(servers.iter().map(|(limit, names)| format!("{limit} on server {}", listed(names))));
+        let next =
+            "Give all members the same. Until then a long write depends on its client's member and on the leader.";
+        found.add(Level::Warning, None, format!("jute.maxbuffer differs: {}", each.join("; ")), next);
     }
 }
 

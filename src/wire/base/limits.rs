@@ -40,6 +40,10 @@ pub const CONN_OUTPUT_MAX_BYTES: usize = 64 << 20;
 /// File descriptors that clients never get: the journal must be able to open its next segment.
 pub const DESCRIPTORS_KEPT: u64 = 64;
 
+/// So many more are kept for each executor: its rings, its poller, its timers and what wakes it.
+#[doc(hidden)]
+pub const EXECUTOR_DESCRIPTORS: usize = 10;
+
 /// Reply bytes that are still sent when the server closes a connection for a cause; one with more unsent is reset.
 pub const LAST_OUTPUT_BYTES_MAX: usize = 1 << 20;
 
@@ -171,9 +175,11 @@ pub const MULTI_READ_NANOS: u64 = 20_000_000;
 /// Messages one shard may have under way to the replica; beyond it the shard stops reading from clients.
 pub const MAILBOX_MESSAGES: usize = 16 * 1024;
 
-/// Messages that may wait for room in the mailbox of one shard. Meanwhile no client is answered, so this many come
-/// together only when the shard's core stands still: the server stops and says so.
+/// Messages that may wait for room in the mailbox of one shard. Meanwhile no client is answered. If more wait for
+/// [`SHARD_BACKLOG_MS`], the shard's core stands still: the server stops and says so.
 pub const SHARD_BACKLOG_MAX: usize = 4 * MAILBOX_MESSAGES;
+#[doc(hidden)]
+pub const SHARD_BACKLOG_MS: u64 = 30_000;
 
 /// Bytes that may wait to be sent to another member; beyond it the link is cut, and the learner synchronizes anew.
 pub const PEER_OUTPUT_MAX_BYTES: usize = 256 << 20;

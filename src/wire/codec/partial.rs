@@ -4,8 +4,7 @@
 use super::Malformed;
 
 /// Printed for the operator when this fault ends a link between members.
-const TOO_LONG: Malformed =
-    Malformed("a field is longer than jute.maxbuffer and its extrasize allow here: set both as on the other members");
+const TOO_LONG: Malformed = Malformed("a field is longer than jute.maxbuffer can allow on this link");
 
 /// Why a value could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -56,7 +56,7 @@ pub struct Timing {
 #[derive(Clone, Copy, Debug)]
 pub struct LearnerLimits {
     pub timing: Timing,
-    /// The longest field of a packet, in bytes (`jute.maxbuffer` and its extra size).
+    /// The longest field of a packet from a learner that is in no view, in bytes (`jute.maxbuffer` and its extra size).
     pub field_bytes_max: usize,
     /// Snapshots under way beyond which no observer is sent one (`leader.maxConcurrentSnapSyncs`).
     pub snap_syncs_max: usize,
@@ -264,6 +264,8 @@ impl Learners {
         let learner = self.links.get_mut(&link)?;
         // Until a learner has acknowledged NEWLEADER, it needs only short fields.
         let field_bytes_max = match learner.stage {
+            // A member may have a higher jute.maxbuffer. Its client's write is refused then, and its link stays.
+            LinkStage::Live if !learner.is_unlisted => self.limits.field_bytes_max.max(limits::FRAME_BYTES_MAX),
             LinkStage::Acked | LinkStage::Live => self.limits.field_bytes_max,
             _ => HANDSHAKE_BYTES_MAX,
         };

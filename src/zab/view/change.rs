@@ -32,7 +32,9 @@ impl View {
             return Err(format!("the others cannot find server {} at a wildcard address; name its host", member.id));
         }
         next.members.values().try_for_each(|member| self.check_client_port(member))?;
-        next.check().map(|()| next)
+        next.check()?;
+        // Members learn the list from its text.
+        View::parse(&next.to_text()).map(|_| next)
     }
 
     /// Errors: the line is new, and its client port is 0 or one of its other ports. Apache accepts such lines.
@@ -133,7 +135,14 @@ mod tests {
 
     #[test]
     fn a_list_that_no_server_could_start_with_is_refused() {
-        for joining in ["server.3=c:1:2", "server.3=B:2:3;9", "server.-3=c:1:2;9", "server.3=c\nd:1:2;9", "c:1:2;9"] {
+        for joining in [
+            "server.3=c:1:2",
+            "server.3=B:2:3;9",
+            "server.-3=c:1:2;9",
+            "server.3=c\nd:1:2;9",
+            "c:1:2;9",
+            "server.3=c:1:2;[[x]:9",
+        ] {
             assert!(change(joining, "", None).is_err(), "{joining}");
         }
         assert!(change("server.3=0.0.0.0:1:2;9", "", None).unwrap_err().contains("wildcard"));

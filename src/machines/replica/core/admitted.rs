@@ -1,7 +1,7 @@
 //! Which transactions may enter the log. One rule holds for all of them, however they come about.
 //!
 //! A transaction may be much longer than the request it comes from: bytes that are no UTF-8 become three each, the ACL
-//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Followers refuse what
+//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Apache's followers refuse what
 //! is longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to them again. So
 //! the limit is checked on the transaction, not on the request, and nothing is logged unchecked (ZOOKEEPER-4306).
 

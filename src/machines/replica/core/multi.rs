@@ -67,14 +67,7 @@ impl Core {
             failed = Some((at, self.on_tree_full(submit.session, now)));
         }
         if let Some((at, code)) = failed {
-            match code {
-                ErrorCode::MarshallingError => self.on_removal_too_large(submit.session, now),
-                ErrorCode::ThrottledOp => self.telemetry.metrics.meet(Limit::Multi),
-                _ => {}
-            }
-            // ClickHouse removes a subtree in pieces after NotEmpty, and after no other error.
-            let is_too_large = matches!(code, ErrorCode::MarshallingError | ErrorCode::ThrottledOp);
-            let code = if is_too_large { ErrorCode::NotEmpty } else { code };
+            let code = self.on_op_failed(code, submit, now);
             changes.clear();
             slots.clear();
             encode_failed_slots(&mut slots, at, code, ops.len());
@@ -101,6 +94,16 @@ impl Core {
         multi_end(&mut Writer(&mut slots));
         self.log(&header, &txn, self.digest(), now);
         self.queue_reply(submit, header.zxid, changes, None, Body::Encoded(slots.into()));
+    }
+
+    /// Returns the error for the client. ClickHouse removes a subtree in pieces after NotEmpty, and after no other error.
+    fn on_op_failed(&mut self, code: ErrorCode, submit: &Submit, now: Now) -> ErrorCode {
+        match code {
+            ErrorCode::MarshallingError => self.on_removal_too_large(submit.session, now),
+            ErrorCode::ThrottledOp => self.telemetry.metrics.meet(Limit::Multi),
+            _ => return code,
+        }
+        ErrorCode::NotEmpty
     }
 
     /// Applies a multi that the leader has validated, and returns its reply. `refusal`: this server's error for a

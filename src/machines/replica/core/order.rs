@@ -206,7 +206,8 @@ impl Core {
     pub fn answer_now(&mut self, to: Origin, kind: AnswerKind, out: &mut Effects) {
         self.release(out);
         let entry = Entry { zxid: self.last_released, changes: Changes::new(), answer: Some(Answer { to, kind }) };
-        self.send_to_shards(std::iter::once(entry).collect(), out);
+        // Not to the other shards: a client could fill the mailbox of one that is busy.
+        out.mail.push((to.shard, ToShard::Batch([entry].into())));
     }
 
     /// Deletes containers and TTL nodes that nobody uses, a few at a time.

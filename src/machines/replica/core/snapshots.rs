@@ -21,6 +21,8 @@ pub struct Snapshots {
     settings: SnapshotSettings,
     records_since: u64,
     bytes_before: u64,
+    /// The bytes that earlier runs have logged behind the last snapshot.
+    replayed_bytes: u64,
     /// Drawn anew after each snapshot, so that the servers of an ensemble do not all snapshot at once.
     records_due: u64,
     bytes_due: Option<u64>,
@@ -127,6 +129,7 @@ impl Snapshots {
             settings,
             records_since: 0,
             bytes_before: 0,
+            replayed_bytes: 0,
             records_due: 0,
             bytes_due: None,
             waits_for_bytes: false,
@@ -155,6 +158,11 @@ impl Snapshots {
         }
     }
 
+    /// What a start has replayed counts, or restarts would put the next snapshot off for ever.
+    pub fn on_replayed(&mut self, records: u64, bytes: u64) {
+        (self.records_since, self.replayed_bytes) = (records, bytes);
+    }
+
     pub fn on_record(&mut self) {
         self.records_since += 1;
     }
@@ -162,7 +170,7 @@ impl Snapshots {
     /// Returns the snapshots on disk and forgets them, because they belong to a replaced history. The caller deletes
     /// them in time.
     pub fn forget_kept(&mut self) -> Vec<Zxid> {
-        self.records_since = 0;
+        (self.records_since, self.replayed_bytes) = (0, 0);
         if let Some(checking) = &mut self.checking {
             *checking = ReadBack::Outdated;
         }
@@ -251,7 +259,7 @@ impl Snapshots {
 
     /// Whether enough was logged since the last one. `written`: the journal's bytes since the start.
     fn is_due(&self, written: u64) -> bool {
-        let grown = written - self.bytes_before;
+        let grown = written - self.bytes_before + self.replayed_bytes;
         // Between half of the snapshot and all of it, as the count was drawn.
         let has_bytes = || {
             let share = u128::from(self.last_bytes) * u128::from(self.records_due);
@@ -280,7 +288,7 @@ impl Core {
             return;
         }
         self.snapshots.is_asked_for = false;
-        self.snapshots.records_since = 0;
+        (self.snapshots.records_since, self.snapshots.replayed_bytes) = (0, 0);
         self.snapshots.bytes_before = written;
         self.snapshots.draw_thresholds();
         self.start_snapshot(Epoch(epoch), now, out);

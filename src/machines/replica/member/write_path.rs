@@ -205,7 +205,8 @@ impl Member {
             return Err(BadProposal::OtherZxid(header.zxid));
         }
         let mut changes = Changes::new();
-        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core);
+        let may_have_moved = || self.election_hold.doubts(header.session) || !self.role.following().are_moves_logged();
+        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, may_have_moved);
         if !self.role.following().sync.check_digest(zxid, digest, core) {
             self.voting.dispute(zxid);
             return Err(BadProposal::DigestMismatch);
@@ -237,9 +238,11 @@ impl Member {
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
             Txn::Reconfig { .. } => self.on_view_logged(cx),
-            Txn::Error { .. } if header.cxid == MOVE_XID => {
+            Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
                 self.forwarding.on_moved(header.session);
-                self.election_hold.on_moved(header.session, core);
+                // The transactions that follow are those of the new connection, which may use the same xids.
+                let left = self.election_hold.on_moved(header.session, core);
+                answer = left.map(|to| Answer { to, kind: AnswerKind::Hangup }).or(answer);
             }
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),
             _ => {}

@@ -130,3 +130,14 @@ fn a_multi_with_too_many_operations_is_refused_at_every_member() {
     }
     are_together(&mut members);
 }
+
+#[test]
+fn a_member_with_a_lower_limit_takes_what_the_leader_has_admitted() {
+    let mut members = Members::serving(|settings| settings.field_bytes_max = 2000);
+    let client = members.client(FOLLOWER, 1, 10_000);
+    for (xid, length) in [(1, 100_000), (2, 3_000_000)] {
+        members.submit(FOLLOWER, client, xid, OpCode::Create, create(&format!("/{}", "x".repeat(length)), 0));
+    }
+    are_together(&mut members);
+    assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok", "2 MarshallingError"]);
+}

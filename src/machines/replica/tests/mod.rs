@@ -9,6 +9,7 @@ mod local_sessions;
 mod mastering;
 mod member_rig;
 mod members;
+mod moves;
 mod observing;
 mod order;
 mod read_only;

@@ -220,3 +220,35 @@ fn a_blocked_queue_waits_for_its_client_but_never_sees_a_later_write() {
     assert!(rest[..rest.len() - 3].iter().all(|frame| frame.body.len() > 1_000_000), "all see the znode");
     assert_eq!(rest[rest.len() - 2].error, -101, "but the read behind the deletion");
 }
+
+#[test]
+fn a_set_acl_counts_with_the_value_that_it_copies() {
+    let mut rig = Rig::new();
+    let conn = rig.connect();
+    rig.commit(&create("/a", &vec![0; 1 << 20]));
+    let set_acl = request(1, OpCode::SetAcl, |w| {
+        w.string("/a");
+        w.acl(&ringkeeper_wire::base::open_acl());
+        w.i32(-1);
+    });
+    rig.send(conn, &set_acl.repeat(500));
+    assert_eq!(rig.mail().len(), 4);
+}
+
+#[test]
+fn the_events_of_one_change_stay_within_the_memory_for_clients() {
+    let mut rig = Rig::with(|it| it.allowance.memory_bytes = 1 << 20);
+    for _ in 0..100 {
+        let conn = rig.connect();
+        rig.send(
+            conn,
+            &request(1, OpCode::AddWatch, |w| {
+                w.string("/");
+                w.i32(1);
+            }),
+        );
+    }
+    let entry = rig.entry(Default::default(), &create(&format!("/{}", "x".repeat(100_000)), b""), None);
+    rig.shard.apply_change(&entry.changes[0], entry.zxid, rig.now, &mut rig.out);
+    assert!((1 << 19..=1 << 20).contains(&rig.shard.client_memory()));
+}

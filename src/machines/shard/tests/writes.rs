@@ -157,3 +157,17 @@ fn every_request_but_authentication_is_a_sign_of_life() {
     rig.tick();
     assert_eq!(touched(&mut rig).0, []);
 }
+
+#[test]
+fn an_answer_out_of_order_ends_the_connection() {
+    for answer in [ok(2), ringkeeper_state::mail::AnswerKind::Refused] {
+        let mut rig = Rig::new();
+        let (conn, idle) = (rig.connect(), rig.connect());
+        rig.send(conn, &[delete_request(1, "/a"), delete_request(2, "/a")].concat());
+        for conn in [conn, idle] {
+            rig.answer(conn, answer.clone());
+            assert!(rig.is_closed(conn) && rig.output(conn).is_empty());
+        }
+        assert_eq!(rig.shard.outstanding.requests, 0);
+    }
+}

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use ringkeeper_state::mail::{AnswerKind, ToReplica};
 use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{Epoch, Instant, SessionId, limits};
+use ringkeeper_wire::base::{Epoch, Instant, Origin, SessionId, limits};
 
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
@@ -105,13 +105,17 @@ impl ElectionHold {
 
 // Moves of sessions.
 impl ElectionHold {
-    /// The leader has logged that the session has a new connection.
-    pub fn on_moved(&mut self, session: SessionId, core: &mut Core) {
+    /// The leader has logged that the session has a new connection. Returns the old one, if this member has it.
+    pub fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
         match core.sessions.owner(session) {
-            Some(Owner::Conn(_)) if !self.ignores_moves => _ = self.doubts.insert(session, Doubt::Moved),
+            Some(Owner::Conn(origin)) if !self.ignores_moves => {
+                self.doubts.insert(session, Doubt::Moved);
+                return Some(origin);
+            }
             Some(Owner::Member(_)) => core.sessions.set_owner(session, None),
             _ => {}
         }
+        None
     }
 
     /// A connection of this member has got the session. `move_count`: its moves since that was asked for. One is its

@@ -7,6 +7,7 @@
 //! Some clients count their xids anew on each connection, so a session that comes back may use a cxid twice. The
 //! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
 //! order, and those of another member's connection come before the leader confirms the session's move to this one.
+//! When the session moves away, the logged move ends its connection here. Where no move is logged, `matching.rs` does.
 //!
 //! Each request is kept until it is answered, so that it can be sent again in the next epoch (`epoch_change/`,
 //! `clients/election_hold.rs`).
@@ -24,6 +25,7 @@ use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_zab::{Learner, LearnerEffect};
 
 use super::following::Following;
+use super::matching::may_have_caused;
 use crate::replica::core::Core;
 use crate::replica::member::clients::sessions::Clients;
 use crate::replica::member::epoch_change::homes::reclaim_session;
@@ -311,21 +313,31 @@ impl Forwarding {
 // From the leader.
 impl Forwarding {
     /// Applies a transaction of the leader to the tree. Returns the answer for its client, if that is connected here.
+    ///
+    /// `may_have_moved`: another member may have a connection of the session.
     pub fn apply(
         &mut self,
         header: &TxnHeader,
         txn: &Txn<'_>,
         changes: &mut Changes,
         core: &mut Core,
+        may_have_moved: impl FnOnce() -> bool,
     ) -> Option<Answer> {
         let sent = self.take_write(header).map(|sent| (sent.request, sent.pending));
-        let ids = sent.as_ref().and_then(|(asked, _)| asked.ids());
+        // Servers' own requests have no positive cxid.
+        let is_foreign = matches!(&sent, Some((LeaderRequest::Forwarded(request, _), pending))
+            if (header.cxid.0 <= 0 || may_have_moved()) && !may_have_caused(pending.op, &request.body, txn));
+        let ids = sent.as_ref().filter(|_| !is_foreign).and_then(|(asked, _)| asked.ids());
         core.writers.on_proposed(header.session, header.zxid, ids, &core.settings.rules.auth);
         let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
             // Apache's snapshot may show what follows it: the digest tells whether all is well.
             let _ = core.tree.apply(header, txn, changes);
             return None;
         };
+        if is_foreign {
+            let _ = core.tree.apply(header, txn, changes);
+            return Some(Answer { to: origin, kind: AnswerKind::Hangup });
+        }
         let reply = |error, body| AnswerKind::Reply { xid, error, body };
         let refused = || match &asked {
             LeaderRequest::Forwarded(request, _) => Body::Refused(request.body.clone()),

@@ -12,6 +12,7 @@
 pub mod dialling;
 pub mod following;
 pub mod forwarding;
+mod matching;
 pub mod sync;
 
 use std::net::IpAddr;
@@ -21,6 +22,7 @@ use following::Following;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
+use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use ringkeeper_wire::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
@@ -54,8 +56,7 @@ impl Member {
         let Route { server, dialling, is_new_master } =
             self.dialler.route(leader, self.voting.election().candidates(), settings, now);
         let limits = (settings.init_ms(), settings.sync_ms());
-        let mut learner =
-            Learner::new(settings.me, server, settings.observer, summary, limits, settings.field_bytes_max, now);
+        let mut learner = Learner::new(settings.me, server, settings.observer, summary, limits, RECORD_BYTES_MAX, now);
         learner.stamp = Stamp { identity: self.identity(), disputed };
         let connection = LeaderConnection::new(dialling, choice);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
@@ -75,9 +76,7 @@ impl Member {
                 self.role.following().keep_history(cx.core.last_proposed);
             }
             LearnerEffect::Truncate { to } => self.role.following().truncate(to, cx),
-            LearnerEffect::Snapshot { zxid } => {
-                self.role.following().sync.await_snapshot(zxid, &self.settings, cx.core)
-            }
+            LearnerEffect::Snapshot { zxid } => self.role.following().sync.await_snapshot(zxid, cx.core),
             LearnerEffect::Stream { bytes } => self.on_snapshot_bytes(&bytes, cx),
             LearnerEffect::Proposal { zxid, record } => {
                 cx.core.telemetry.metrics.count(Counter::LearnerProposalReceivedCount);

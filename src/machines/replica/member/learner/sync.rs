@@ -4,11 +4,11 @@ use std::fmt;
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{Loaded, StreamReader};
+use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
 use ringkeeper_zab::Learner;
 
-use crate::replica::EnsembleSettings;
 use crate::replica::core::{Core, HistoryState};
 use crate::replica::member::events::Context;
 
@@ -28,9 +28,9 @@ pub struct Synchronization {
 
 impl Synchronization {
     /// SNAP: the leader's state at `zxid` follows as a stream.
-    pub fn await_snapshot(&mut self, zxid: Zxid, settings: &EnsembleSettings, core: &Core) {
+    pub fn await_snapshot(&mut self, zxid: Zxid, core: &Core) {
         tracing::info!(mode = "Snap", %zxid, "synchronizing");
-        let reader = StreamReader::new(core.tree.rules(), settings.field_bytes_max);
+        let reader = StreamReader::new(core.tree.rules(), RECORD_BYTES_MAX);
         self.snapshot = Some((zxid, Box::new(reader)));
     }
 

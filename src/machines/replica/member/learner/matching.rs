@@ -1,0 +1,73 @@
+//! Whether a transaction comes from a request. Session and cxid do not prove that: two connections of one session may
+//! use the same xid, and Apache's leader does not tell that a session has moved.
+
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::extension::Write;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
+use ringkeeper_wire::codec::txn::Txn;
+
+/// False if the request with this record cannot have become `txn`. Any request may fail.
+#[inline(never)]
+pub fn may_have_caused(op: OpCode, record: &[u8], txn: &Txn<'_>) -> bool {
+    let record = Reader::new(record);
+    match (op, txn) {
+        (_, Txn::Error { .. })
+        | (OpCode::CreateSession, Txn::CreateSession { .. })
+        | (OpCode::CloseSession, Txn::CloseSession { .. })
+        | (OpCode::Reconfig, Txn::Reconfig { .. }) => true,
+        (OpCode::Multi, Txn::Multi(txns)) => Write::decode_multi(record).is_ok_and(|ops| multi_fits(&ops, txns)),
+        (
+            OpCode::SetAcl
+            | OpCode::SetData
+            | OpCode::Delete
+            | OpCode::Create
+            | OpCode::Create2
+            | OpCode::CreateTtl
+            | OpCode::CreateContainer,
+            _,
+        ) => match Request::decode(op, record) {
+            Ok(Request::Create(create)) => creates(&create, txn),
+            Ok(Request::Delete { path, version }) => fits(&MultiOp::Delete { path, version }, txn),
+            Ok(Request::SetData { path, data, version }) => fits(&MultiOp::SetData { path, data, version }, txn),
+            Ok(Request::SetAcl { path: asked, .. }) => matches!(txn, Txn::SetAcl { path, .. } if *path == asked),
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+fn multi_fits(ops: &[Write<'_>], txns: &[Txn<'_>]) -> bool {
+    if txns.iter().any(|txn| matches!(txn, Txn::Error { .. })) {
+        return ops.len() == txns.len();
+    }
+    let mut txns = txns.iter();
+    let mut next_fits = |op: &Write<'_>| {
+        let is_removed = |txn: &Txn<'_>| matches!((op, txn), (Write::RemoveRecursive { path: top, .. }, Txn::Delete { path, .. }) if path.starts_with(&**top));
+        txns.find(|txn| !is_removed(txn)).is_some_and(|txn| match (op, txn) {
+            (Write::Plain(op), txn) => fits(op, txn),
+            (_, Txn::Check { .. }) => true,
+            (Write::CreateIfNotExists(create), txn) => creates(create, txn),
+            (Write::TryRemove { path: asked, .. }, Txn::Delete { path, .. }) => asked == path,
+            _ => false,
+        })
+    };
+    ops.iter().all(&mut next_fits) && txns.next().is_none()
+}
+
+fn fits(op: &MultiOp<'_>, txn: &Txn<'_>) -> bool {
+    match (op, txn) {
+        (MultiOp::Create(create), txn) => creates(create, txn),
+        (MultiOp::SetData { path: asked, data: value, .. }, Txn::SetData { path, data, .. }) => {
+            asked == path && *value == data.as_deref()
+        }
+        (MultiOp::Delete { path: asked, .. }, Txn::Delete { path, .. })
+        | (MultiOp::Check { path: asked, .. }, Txn::Check { path, .. }) => asked == path,
+        _ => false,
+    }
+}
+
+/// A sequential znode's path is longer than the request's.
+fn creates(create: &CreateRequest<'_>, txn: &Txn<'_>) -> bool {
+    matches!(txn, Txn::Create { path, data, .. } if path.starts_with(&*create.path) && create.data == data.as_deref())
+}

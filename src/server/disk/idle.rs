@@ -1,0 +1,57 @@
+//! Lets the executor of the bulk tasks sleep outside its ring while no task has work. The kernel counts a thread that
+//! sleeps in glommio's ring as waiting for a disk, and an idle server would show as a whole CPU of iowait.
+
+use std::future;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::task::{Context, Poll, Wake, Waker};
+use std::thread::{self, Thread};
+
+/// A task's waker that also ends the sleep of its thread.
+pub struct Alarm {
+    is_idle: AtomicBool,
+    task: Waker,
+    /// The task that runs [`Alarm::sleep_while_idle`].
+    main: Waker,
+    thread: Thread,
+}
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        self.is_idle.store(false, SeqCst);
+        self.task.wake_by_ref();
+        self.thread.unpark();
+    }
+}
+
+impl Alarm {
+    /// Call this on the executor.
+    pub fn new(task: Waker, main: Waker) -> Arc<Alarm> {
+        Arc::new(Alarm { is_idle: AtomicBool::new(false), task, main, thread: thread::current() })
+    }
+
+    /// Awaits `news` as a task without work.
+    pub async fn idle<T>(self: &Arc<Self>, news: impl Future<Output = T>) -> T {
+        let (mut news, waker) = (pin!(news), Waker::from(self.clone()));
+        future::poll_fn(|_| {
+            self.is_idle.store(true, SeqCst);
+            let polled = news.as_mut().poll(&mut Context::from_waker(&waker));
+            match polled {
+                Poll::Ready(_) => self.is_idle.store(false, SeqCst),
+                Poll::Pending => self.main.wake_by_ref(),
+            }
+            polled
+        })
+        .await
+    }
+
+    /// For the main task: blocks the thread while all `tasks` are idle, until one of them or this alarm is woken.
+    pub fn sleep_while_idle<'a>(&'a self, tasks: impl Iterator<Item = &'a Alarm> + Clone) {
+        self.is_idle.store(true, SeqCst);
+        while tasks.clone().chain([self]).all(|alarm| alarm.is_idle.load(SeqCst)) {
+            thread::park();
+        }
+    }
+}
