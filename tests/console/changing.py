@@ -100,7 +100,7 @@ def everything_by_keyboard(shop, browser):
     for key, title in zip("3456712", ("Locks", "Clients", "Activity", "Metrics", "Health", "Ensemble", "Tree")):
         then(key, "h1", title)
     then("", ".list", "config")
-    then("f c o n f", ".children h2", "1 child")
+    then("f c o n f", ".children h2", re.compile("^1 child$"))
     then("Enter Enter", ".list", "basket")
     then("ArrowDown ArrowRight", ".znode h2", "billing")
     then("n", "dialog", "New child")
