@@ -4,20 +4,22 @@
 #   tests/soak/upgrade.sh [--znodes N] [--seed N]
 #
 # The release is built from git, unless $RINGKEEPER_OLD_BIN names its binary. $RINGKEEPER_BIN names the new one.
+# The way back to disk format 1 is tried with release 0.1, or with $RINGKEEPER_0_1_BIN.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-release=20175c0
-if [ -z "${RINGKEEPER_OLD_BIN:-}" ]; then
-    old=$PWD/target/release-$release
+binary_of() {
+    local old=$PWD/target/release-$1
     mkdir -p "$old"
-    git archive "$release" | tar -x -C "$old"
-    cargo build --profile checked --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target"
-    RINGKEEPER_OLD_BIN=$old/target/checked/ringkeeper
-fi
+    git archive "$1" | tar -x -C "$old"
+    cargo build --profile checked --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target" &&
+        echo "$old/target/checked/ringkeeper"
+}
+RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(binary_of 82e9a5e3)}
+first=${RINGKEEPER_0_1_BIN:-$(binary_of 20175c0)}
 if [ -z "${RINGKEEPER_BIN:-}" ]; then
     cargo build --release --locked
     RINGKEEPER_BIN=$PWD/target/release/ringkeeper
 fi
 export RINGKEEPER_OLD_BIN RINGKEEPER_BIN
-tests/crash/packing.py
+RINGKEEPER_OLD_BIN=$first tests/crash/packing.py
 exec tests/soak/upgrade.py "$RINGKEEPER_OLD_BIN" "$RINGKEEPER_BIN" "$@"
