@@ -70,8 +70,8 @@ def large_map(ask):
     for first in range(0, ROWS, 1000):
         ask(f"INSERT INTO map SELECT number, leftPad(toString(number), {ROW_BYTES}, '0') FROM numbers({first}, 1000)")
     for settings in "max_threads=4", "max_threads=1", f"max_threads=1, max_block_size={ROWS}":
-        ask(f"SELECT uniqExact(key), sum(length(value)), countIf(toUInt32(value) != key) FROM map SETTINGS keeper_max_retries=0, {settings}",
-            ROWS, ROWS * ROW_BYTES, 0)
+        ask("SELECT uniqExact(key), sum(length(value)), countIf(toUInt32(value) != key) FROM map "
+            f"SETTINGS keeper_max_retries=0, {settings}", ROWS, ROWS * ROW_BYTES, 0)
     ask(f"SELECT count() FROM map WHERE key IN (SELECT number FROM numbers({ROWS - 50_000}, 100000))", 50_000)
 
 
@@ -80,6 +80,7 @@ def works_below_a_locked_root(has_flags, has_wide_xids):
         wait_for("the flags", lambda: all(f"try_remove\t{has_flags:d}" in member.word("ftfl") for member in cluster.members), 10)
         with cluster[1].connect() as client:
             client.create("/clickhouse")
+            client.create("/digest-probe")  # For check_same.
             client.ask(wire.SET_ACL, "/", wire.set_acl("/", [(wire.READ, "world", "anyone")]))
         with clickhouse(cluster, "<use_xid_64>true</use_xid_64>" * has_wide_xids) as ask:
             large_map(ask)
@@ -87,7 +88,9 @@ def works_below_a_locked_root(has_flags, has_wide_xids):
             ask("ALTER TABLE map DELETE WHERE key < 900")
             ask("SELECT count(), min(key) FROM map", ROWS - 900, 900)
             ask("SELECT value FROM system.events WHERE event = 'ZooKeeperInit'", 1)
-            ask("SELECT max(generateSerialID('serial')) FROM numbers(5)", 4)
+            # Without flags this function creates each ancestor of its znode, which a locked root refuses.
+            if has_flags:
+                ask("SELECT max(generateSerialID('serial')) FROM numbers(5)", 4)
             ask("DROP TABLE map SYNC")
             ask("CREATE TABLE parts (key UInt32) ENGINE = ReplicatedMergeTree('/clickhouse/parts', 'one') ORDER BY key")
             ask("SELECT total_replicas FROM system.replicas", 1)

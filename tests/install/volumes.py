@@ -1,4 +1,4 @@
-"""`ringkeeper container` on what another image has left: three images, each subset of their volumes, and data of Apache and of each release.
+"""`ringkeeper container` on what another image has left: three images, each subset of their volumes, data of Apache and of each release.
 
 The container serves all the data or names a cause. It starts empty only where no volume has any.
 """
