@@ -352,6 +352,8 @@ impl Core {
         let (is_busy, is_complete) = (self.snapshots.is_busy(), self.snapshots.is_complete());
         let lacks_records = is_complete && !self.snapshots.is_closing();
         let space = &mut self.snapshots.space;
+        // What was just freed may be all the room that a snapshot will get.
+        space.is_outdated |= is_fresh && is_down_to_reserve && space.order.is_some();
         let fits = measured.may_take(snapshot_bytes);
         space.snapshot_goes_first &= would_free && fits && !is_complete;
         let is_last_resort = is_spent && is_short[JOURNAL] && would_free && !space.keeps_files;
