@@ -205,8 +205,9 @@ impl Member {
             return Err(BadProposal::OtherZxid(header.zxid));
         }
         let mut changes = Changes::new();
-        let may_have_moved = || self.election_hold.doubts(header.session) || !self.role.following().are_moves_logged();
-        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, may_have_moved);
+        let is_doubted = || self.election_hold.doubts(header.session);
+        let are_moves_logged = self.role.following().are_moves_logged();
+        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, is_doubted, are_moves_logged);
         if !self.role.following().sync.check_digest(zxid, digest, core) {
             self.voting.dispute(zxid);
             return Err(BadProposal::DigestMismatch);

@@ -23,3 +23,23 @@ fn the_old_connection_gets_no_answer_that_belongs_to_the_new_one() {
     assert_eq!(members.texts(FOLLOWER, old.0), ["hangup", "hangup"]);
     assert_eq!(members.texts(LEADER, new.0)[1..], ["2 ok"]);
 }
+
+#[test]
+fn a_write_of_the_new_connection_answers_no_sync_of_another_client() {
+    let mut members = Members::serving(|_| {});
+    let (old, other) = (members.client(FOLLOWER, 1, 30_000), members.client(FOLLOWER, 2, 30_000));
+    members.run(500);
+    // None of these three requests reaches the leader before the election.
+    members.hold(FOLLOWER);
+    members.submit(FOLLOWER, other, 1, OpCode::Create, create("/b", 0));
+    members.submit(FOLLOWER, other, 2, OpCode::Sync, encoded(|w| w.string("/")));
+    members.submit(FOLLOWER, old, 1, OpCode::Create, create("/a", 0));
+    let new = (members.connect(LEADER, 1, old.1, 30_000), old.1);
+    members.submit(LEADER, new, 1, OpCode::Create, create("/a", 0));
+    members.run_until_idle();
+    members.part();
+    members.run(200);
+    members.join();
+    members.run(5_000);
+    assert_eq!(members.texts(FOLLOWER, other.0), ["1 ok", r#"2 b"\0\0\0\x01/""#]);
+}

@@ -26,7 +26,7 @@ use ringkeeper_zab::{Learner, LearnerEffect};
 
 use super::following::Following;
 use super::matching::may_have_caused;
-use crate::replica::core::Core;
+use crate::replica::core::{Core, MOVE_XID};
 use crate::replica::member::clients::sessions::Clients;
 use crate::replica::member::epoch_change::homes::reclaim_session;
 use crate::replica::member::events::Context;
@@ -314,19 +314,26 @@ impl Forwarding {
 impl Forwarding {
     /// Applies a transaction of the leader to the tree. Returns the answer for its client, if that is connected here.
     ///
-    /// `may_have_moved`: another member may have a connection of the session.
+    /// `is_doubted`: the log shows that the session may have a newer connection on another member.
     pub fn apply(
         &mut self,
         header: &TxnHeader,
         txn: &Txn<'_>,
         changes: &mut Changes,
         core: &mut Core,
-        may_have_moved: impl FnOnce() -> bool,
+        is_doubted: impl Fn() -> bool,
+        are_moves_logged: bool,
     ) -> Option<Answer> {
-        let sent = self.take_write(header).map(|sent| (sent.request, sent.pending));
+        let (place, sent) = self.take_write(header).map(|sent| (sent.place, (sent.request, sent.pending))).unzip();
         // Servers' own requests have no positive cxid.
         let is_foreign = matches!(&sent, Some((LeaderRequest::Forwarded(request, _), pending))
-            if (header.cxid.0 <= 0 || may_have_moved()) && !may_have_caused(pending.op, &request.body, txn));
+            if (header.cxid.0 <= 0 || !are_moves_logged || is_doubted()) && !may_have_caused(pending.op, &request.body, txn));
+        // Another connection's transaction does not show how far the leader has read this member's requests.
+        if let Some(place) = place
+            && !(self.syncs.is_empty() || is_foreign || header.cxid == MOVE_XID || is_doubted())
+        {
+            self.note_overtaken(place, header.zxid);
+        }
         let ids = sent.as_ref().filter(|_| !is_foreign).and_then(|(asked, _)| asked.ids());
         core.writers.on_proposed(header.session, header.zxid, ids, &core.settings.rules.auth);
         let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
@@ -375,9 +382,6 @@ impl Forwarding {
         let sent = waiting.pop_front_if(|sent| sent.pending.xid == header.cxid)?;
         if waiting.is_empty() {
             self.writes.remove(&header.session);
-        }
-        if !self.syncs.is_empty() {
-            self.note_overtaken(sent.place, header.zxid);
         }
         Some(sent)
     }
