@@ -155,6 +155,7 @@ impl<M: Machine> Cluster<M> {
         }
         if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
             self.history.commits.upgrading.insert(entry.header.session.0);
+            self.expiry.on_upgrade(entry.header.session.0, leader);
         }
         if let Txn::CloseSession { .. } = entry.txn
             && entry.header.cxid.0 == 0

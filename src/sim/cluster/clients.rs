@@ -315,7 +315,7 @@ impl<M: Machine> Cluster<M> {
             // An auth or a part of a frame does not keep the session alive. Only bytes that surely do so count.
             let is_live = matches!(link.checker.phase, ConnPhase::Live) && link.checker.session != 0;
             let touched = (is_live && current && touches).then_some(link.checker.session);
-            self.standalone_expiry.on_read(link.checker.session, now);
+            self.standalone_expiry.on_read(*self.shared.granted.get(&id).unwrap_or(&link.checker.session), now);
             // A handshake takes the session over, however late it is read, and whether or not the client waits for it.
             if let ConnPhase::Handshake(hello) = &link.checker.phase
                 && hello.session != 0

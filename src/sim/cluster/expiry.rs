@@ -58,6 +58,11 @@ impl ExpiryChecker {
         }
     }
 
+    /// A leader makes a local session global. It has kept no timeout that it was told while it did not know the session.
+    pub fn on_upgrade(&mut self, session: i64, leader: usize) {
+        self.sessions.entry(session).and_modify(|touch| _ = touch.told.remove(&leader));
+    }
+
     /// A member, which may be the leader, receives a handshake for the session.
     pub fn on_hello(&mut self, session: i64, member: usize, timeout_ms: i32, now: u64) {
         self.sessions.entry(session).or_default().hellos.insert(member, (now, timeout_ms));
@@ -168,6 +173,19 @@ mod tests {
         assert!(checker.check_expiry(7, 0, 0, 500_000).is_ok());
         checker.on_hello(7, 0, 2000, 200_000);
         assert!(checker.check_expiry(7, 0, 0, 700_000).is_err(), "it has granted the longer one itself");
+    }
+
+    #[test]
+    fn a_revalidation_before_the_upgrade_tells_the_leader_no_timeout() {
+        let mut checker = ExpiryChecker::default();
+        checker.on_timeout_granted(7, 1600);
+        checker.on_timeout_asked(7, 2400);
+        checker.on_timeout_granted(7, 2400);
+        checker.on_leader(7, 0, Some(5000), 100_000);
+        assert!(checker.check_expiry(7, 0, 0, 1_800_000).is_err());
+        checker.on_upgrade(7, 0);
+        assert!(checker.check_expiry(7, 0, 0, 1_800_000).is_ok());
+        assert!(checker.check_expiry(7, 0, 0, 1_500_000).is_err(), "the timeout of the transaction holds");
     }
 
     #[test]

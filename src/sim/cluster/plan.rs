@@ -210,6 +210,12 @@ impl Plan {
         }
     }
 
+    /// A run of elections with observers, in which a leader keeps few transactions in memory.
+    pub(super) fn draw_late_learners(rng: &mut Rng) -> Plan {
+        let votes = vec![true, true, true, false, false];
+        Plan { votes, commit_log_count: 5, log_sync: true, observer_masters: false, ..Plan::draw_elections(rng) }
+    }
+
     /// Whether this client gives its member no reason to end its connection.
     pub(super) fn is_steady(&self, client: usize) -> bool {
         self.only_elections && !client.is_multiple_of(3)

@@ -16,6 +16,8 @@ pub struct SharedSession {
     session: i64,
     links: BTreeMap<u64, SharedLink>,
     write_count: u64,
+    /// The session that each link has asked for or got, also after the client has left it.
+    pub granted: BTreeMap<u64, i64>,
 }
 
 #[derive(Default)]
@@ -27,7 +29,13 @@ struct SharedLink {
 
 impl SharedSession {
     pub fn new(seed: u64) -> SharedSession {
-        SharedSession { rng: Rng::new(seed.rotate_left(32)), session: 0, links: BTreeMap::new(), write_count: 0 }
+        SharedSession {
+            rng: Rng::new(seed.rotate_left(32)),
+            session: 0,
+            links: BTreeMap::new(),
+            write_count: 0,
+            granted: BTreeMap::new(),
+        }
     }
 
     fn next_request(&mut self) -> (Op, Option<Vec<u8>>) {
@@ -81,6 +89,7 @@ impl<M: Machine> Cluster<M> {
             let hello = Hello { last_zxid_seen: 0, timeout_ms, session, password: password(session), old: false };
             let id = self.open_connection(None, "127.0.0.8", member, hello.clone())?;
             self.shared.links.insert(id, SharedLink::default());
+            self.shared.granted.insert(id, session);
             self.send(id, hello.frame());
         }
         Ok(())
@@ -117,6 +126,7 @@ impl<M: Machine> Cluster<M> {
                 }
             } else {
                 self.shared.session = Welcome::decode(payload, false).map_err(|error| error.to_string())?.session;
+                self.shared.granted.insert(id, self.shared.session);
                 commits.shared_sessions.insert(self.shared.session);
             }
             bytes.drain(..4 + payload.len());
