@@ -92,14 +92,14 @@ def works_below_a_locked_root(has_flags, has_wide_xids):
             if has_flags:
                 ask("SELECT max(generateSerialID('serial')) FROM numbers(5)", 4)
             ask("DROP TABLE map SYNC")
-            ask("CREATE TABLE parts (key UInt32) ENGINE = ReplicatedMergeTree('/clickhouse/parts', 'one') ORDER BY key")
+            ask("CREATE TABLE parts (key UInt32) ENGINE = ReplicatedMergeTree('/clickhouse/tables/parts', 'one') ORDER BY key")
             ask("SELECT total_replicas FROM system.replicas", 1)
             ask("DROP TABLE parts SYNC")
         for op in "create_if_not_exists", "remove_recursive", "multi_read":
             expect(bool(counted(cluster, f"op_count_{op}")) == has_flags, f"ClickHouse uses {op} just if it is announced")
         expect(bool(counted(cluster, "xid64_connection_count")) == has_wide_xids, "64-bit xids")
         with cluster.leader().connect() as client:
-            expect(not client.exists("/clickhouse/maps/map/data") and not client.exists("/clickhouse/parts"), "the tables are gone")
+            expect(not client.exists("/clickhouse/maps/map/data") and not client.exists("/clickhouse/tables/parts"), "the tables are gone")
         leader.launch()
         cluster.check_same()
 
