@@ -250,8 +250,8 @@ def serves_as_well(cluster, observer, round_number):
         expect(time.monotonic() < until + generous(10), "the session of a client that is gone does not end")
         time.sleep(cluster.tick / 5000)
     expect(kept.exists(f"{root}/kept") is not None, "a session with a living client ended")
-    # It moves away and back again.
-    for member in [*others, observer]:
+    # It moves away and back again, often: a logged move may reach an observer behind its confirmation.
+    for member in [*others, observer] * 10:
         kept.connect(member.address)
         kept.sync(root)
         expect(kept.exists(f"{root}/kept").owner == kept.session, f"the session at {member}")

@@ -241,8 +241,9 @@ impl Member {
             Txn::Reconfig { .. } => self.on_view_logged(cx),
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
                 self.forwarding.on_moved(header.session);
-                // The transactions that follow are those of the new connection, which may use the same xids.
-                let left = self.election_hold.on_moved(header.session, core);
+                // The transactions that follow are those of the new connection, which may use the same xids. Apache's
+                // observer master confirms a move before it passes the move on: there the connection may be the new one.
+                let left = self.election_hold.on_moved(header.session, core).filter(|_| are_moves_logged);
                 answer = left.map(|to| Answer { to, kind: AnswerKind::Hangup }).or(answer);
             }
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),
