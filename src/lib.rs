@@ -35,7 +35,7 @@ pub mod base {
 
 /// The load generator.
 pub mod bench {
-    pub use ringkeeper_tools::bench::{BenchArgs, Beside, Measure, Workload, answers, run, wire};
+    pub use ringkeeper_bench::{BenchArgs, Beside, Measure, Workload, answers, run, wire};
 }
 
 /// A client for any server of the protocol.

@@ -6,10 +6,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ringkeeper_bench::BenchCommand;
 use ringkeeper_config::{Config, ConfigError, Request, placement};
 use ringkeeper_server::Log;
 use ringkeeper_sys::recycler::Recycler;
-use ringkeeper_tools::bench::BenchCommand;
 use ringkeeper_tools::operate;
 use ringkeeper_tools::shell::{with_interrupt_note, with_zkcli_hint};
 
@@ -181,7 +181,7 @@ fn bench(mut command: BenchCommand) -> ExitCode {
         format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
     args.root = Some(root);
     done(
-        with_interrupt_note(&left, || ringkeeper_tools::bench::run_command(command))
+        with_interrupt_note(&left, || ringkeeper_bench::run_command(command))
             .map_err(|what| format!("{what} [RK1401]")),
     )
 }

@@ -93,7 +93,7 @@ pub enum Command {
     /// Move leadership to another member; no client loses its connection.
     Handover(Box<ringkeeper_tools::operate::HandoverArgs>),
     /// Put load on any ZooKeeper-compatible server and measure it.
-    Bench(Box<ringkeeper_tools::bench::BenchCommand>),
+    Bench(Box<ringkeeper_bench::BenchCommand>),
 }
 
 #[derive(Clone, Debug, Default, Args)]

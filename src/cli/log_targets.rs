@@ -6,7 +6,7 @@ use tracing_subscriber::filter::Targets;
 /// A path behind `ringkeeper::`, and where it leads behind `ringkeeper_`. What lies below the one lies below the other.
 const PATHS: &[(&str, &str)] = &[
     ("admin", "machines::admin"),
-    ("bench", "tools::bench"),
+    ("bench", "bench"),
     ("client", "client"),
     ("config", "config"),
     ("control", "console::control"),

@@ -10,7 +10,7 @@
 //!   stream.rs           plain or with TLS             session.rs   requests and replies, without a socket
 //!   words.rs            four-letter words             watches.rs   the watches to set again
 //!   error.rs            errors                        driver.rs    the thread
-//!   http.rs             a request to an AdminServer
+//!   http.rs             a request to an AdminServer   slow.rs      its list of slow requests
 //!   roll.rs             which members are in step
 //! ```
 //!
@@ -29,6 +29,7 @@ mod options;
 mod requests;
 pub mod roll;
 mod session;
+mod slow;
 mod stores;
 mod stream;
 mod watches;
@@ -43,6 +44,7 @@ pub use handle::{Client, Pending, pipelined};
 pub use options::{Login, Options, parse_address};
 pub use requests::{ANY_VERSION, Node, Reconfig};
 pub use session::{Event, State, Status};
+pub use slow::SlowRequest;
 pub use stores::{Stores, open_store, read_password};
 pub use stream::Stream;
 pub use watches::{Watch, WatchType};

@@ -8,7 +8,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use ringkeeper_machines::admin::Whitelist;
+use ringkeeper_state::words::Whitelist;
 
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, Place};

@@ -1,7 +1,7 @@
 //! The history: the keys `ringkeeper.history*`. They are read from the effective settings, which SIGHUP changes.
 
+use crate::history_files::HistoryFiles;
 use ringkeeper_history::Bounds;
-use ringkeeper_sys::history_files::HistoryFiles;
 use ringkeeper_wire::base::path;
 
 use super::draft::{Draft, Setting};

@@ -8,8 +8,9 @@
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
 //! environment/    a container's variables as a zoo.cfg
+//! history_files.rs   the history's files in the configured directories
 //! lost_flags.rs   -D definitions that do not reach the server
-//! load.rs         the only one that reads files    error.rs     what is wrong, where, and what would be right
+//! load.rs         reads the settings' files        error.rs     what is wrong, where, and what would be right
 //! live.rs         what a running server takes      memory.rs    defaults for the memory at hand
 //! ```
 //!
@@ -24,6 +25,7 @@ pub mod environment;
 pub mod error;
 mod gather;
 mod history;
+pub mod history_files;
 mod http;
 pub mod jvm;
 pub mod keys;

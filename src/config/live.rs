@@ -132,8 +132,8 @@ impl Config {
     }
 
     #[doc(hidden)]
-    pub fn withheld_keeper_flags(&self) -> ringkeeper_machines::admin::KeeperFlags {
-        ringkeeper_machines::admin::KeeperFlags::parse(self.value("ringkeeper.withholdKeeperFlags")).unwrap_or_default()
+    pub fn withheld_keeper_flags(&self) -> ringkeeper_state::words::KeeperFlags {
+        ringkeeper_state::words::KeeperFlags::parse(self.value("ringkeeper.withholdKeeperFlags")).unwrap_or_default()
     }
 
     /// `None`: no limit.

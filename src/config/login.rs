@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ringkeeper_auth::sasl::GuardSettings;
 use ringkeeper_auth::sasl::jaas::{self, Module, Sections};
 use ringkeeper_auth::sasl::{Account, Mechanism};
-use ringkeeper_machines::replica::GuardSettings;
 use ringkeeper_wire::base::saved;
 
 use super::assemble::Outside;

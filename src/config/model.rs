@@ -9,10 +9,10 @@ use std::path::PathBuf;
 
 use ringkeeper_auth::sasl::Principals;
 use ringkeeper_auth::tls;
-use ringkeeper_machines::admin::Whitelist;
-use ringkeeper_machines::shard::Allowance;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
+use ringkeeper_state::words::Whitelist;
+use ringkeeper_wire::base::Allowance;
 use ringkeeper_wire::base::{ErrorCode, limits};
 
 use super::cpuset::CpuSet;

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
-use ringkeeper_machines::admin::KeeperFlags;
-use ringkeeper_machines::admin::Whitelist;
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::DigestAlg;
+use ringkeeper_state::words::KeeperFlags;
+use ringkeeper_state::words::Whitelist;
 use ringkeeper_wire::base::{ErrorCode, limits, saved};
 
 use super::assemble::Outside;

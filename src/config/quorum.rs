@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use ipnet::IpNet;
+use ringkeeper_auth::sasl::GuardSettings;
 use ringkeeper_auth::tls;
-use ringkeeper_machines::replica::GuardSettings;
 
 use super::ensemble::Role;
 

@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use ringkeeper_machines::replica::Lists;
+use ringkeeper_zab::Lists;
 use ringkeeper_zab::View;
 
 use super::properties;

@@ -10,4 +10,5 @@ pub mod session;
 pub mod snapshot;
 pub mod tree;
 pub mod watch;
+pub mod words;
 pub mod writers;

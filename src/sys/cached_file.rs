@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 
-use ringkeeper_history::Stored;
+use ringkeeper_state::journal::packed::Stored;
 
 /// A file that is read through the page cache.
 pub struct CachedFile<F = File>(pub F);

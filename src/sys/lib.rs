@@ -7,7 +7,6 @@ pub mod clock;
 pub mod durable;
 #[allow(unsafe_code)]
 pub mod gssapi;
-pub mod history_files;
 pub mod layout;
 pub mod priority;
 #[allow(unsafe_code)]

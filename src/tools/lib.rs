@@ -1,9 +1,8 @@
-//! The commands of the binary other than the server: [`shell`] for znodes, [`mod@bench`] for load, [`operate`] for
+//! The commands of the binary other than the server and `bench`: [`shell`] for znodes, [`operate`] for
 //! disks and members.
 
 mod admin_list;
 pub mod backup;
-pub mod bench;
 pub mod end_session;
 pub mod history;
 pub mod operate;

@@ -41,4 +41,4 @@ pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::link_to_evict;
-pub use view::{Member, MemberAddress, View, Views};
+pub use view::{Lists, Member, MemberAddress, View, Views};

@@ -30,7 +30,7 @@ def mandoc_reads_the_man_pages():
 
 
 def every_word_and_setting_is_there():
-    words = re.findall(r'Word::\w+ => "(\w{4})"', (REPOSITORY / "src/machines/admin/words.rs").read_text())
+    words = re.findall(r'Word::\w+ => "(\w{4})"', (REPOSITORY / "src/state/words/mod.rs").read_text())
     settings = re.findall(r"^([^#=]+)=", run("ringkeeper", "check-config"), re.M)
     for topic, names in ("words", words), ("settings", settings):
         missing = set(names) - set(run("ringkeeper", "help", topic).split())

@@ -123,8 +123,8 @@ def main(source: Path, folder: Path) -> None:
             "scripts": list(scripts(source)),
             "settings": list(settings(pages["settings"])),
             "variables": [f"{name}\t{setting}" for names, setting, _ in rows(pages["variables"]) for name in names.split(", ")],
-            "words": re.findall(r'Word::\w+ => "(\w{4})"', (source / "src/machines/admin/words.rs").read_text())
-            + re.findall(r'KeeperWord::\w+, "(\w{4})"', (source / "src/machines/admin/keeper_words.rs").read_text()),
+            "words": re.findall(r'Word::\w+ => "(\w{4})"', (source / "src/state/words/mod.rs").read_text())
+            + re.findall(r'KeeperWord::\w+, "(\w{4})"', (source / "src/state/words/keeper.rs").read_text()),
             "metrics": [f"{name}\t{kind}\t{roles(name, told)}" for name, _, kind in rows(pages["metrics"])],
             "mntr": [f"{name}\t{roles(name, told)}" for name in sorted(set().union(*told.values())) if name.startswith("zk_")],
             "routes": list(routes(pages["paths"], source, port)),

@@ -4,6 +4,7 @@
 //!   jaas.rs         the JAAS login file                    names.rs       user names and principals
 //!   login.rs        the content of one section             directives.rs  a token's text: name=value, ...
 //!   digest_md5.rs   the mechanism DIGEST-MD5               tickets.rs     the steps of Kerberos
+//!   members.rs      the settings between members
 //! ```
 //!
 //! Does not know: which requests carry the tokens, what a name is allowed to do, or where random bytes come from.
@@ -12,10 +13,12 @@ mod digest_md5;
 mod directives;
 pub mod jaas;
 mod login;
+mod members;
 mod names;
 mod tickets;
 
 pub use digest_md5::{Progress, Reply, Response, Service, answer};
 pub use login::{Account, Keytab, Mechanism, Nonces, User, Users};
+pub use members::GuardSettings;
 pub use names::{Principals, is_name};
 pub use tickets::{Ticket, TicketNews, TicketOrder};

@@ -1,11 +1,6 @@
-//! Names of users, as ACLs of scheme `sasl` may have them, and how Kerberos' principals become names.
+//! How Kerberos' principals become names of users.
 
-/// Whether ZooKeeper takes this for a name: anything without `@`, or `service/host@REALM` with or without the host
-/// (parity A-40).
-pub fn is_name(text: &str) -> bool {
-    let Some((who, realm)) = text.split_once('@') else { return true };
-    !realm.contains(['/', '@']) && who.matches('/').count() <= 1
-}
+pub use ringkeeper_wire::base::acl_names::is_sasl_name as is_name;
 
 /// The rules that turn a principal into a user name (parity A-39).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -33,16 +28,6 @@ impl Principals {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn names_are_plain_or_principals() {
-        for good in ["", "alice", "a/b/c", "alice@REALM", "zk/host.example@REALM", "@", "/@"] {
-            assert!(is_name(good), "{good}");
-        }
-        for bad in ["a@b@c", "a/b/c@R", "a@R/b"] {
-            assert!(!is_name(bad), "{bad}");
-        }
-    }
 
     #[test]
     fn principals_of_the_default_realm_may_lose_their_host_and_realm() {

@@ -3,27 +3,10 @@
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
+pub use ringkeeper_client::SlowRequest;
 use ringkeeper_state::mail::{STAGES, Slow};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::{Authorised, Control, Failure, Machines, Unanswered};
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct SlowRequest {
-    /// When it was answered, in milliseconds since 1970.
-    pub time: i64,
-    pub op: String,
-    pub path: Option<String>,
-    pub error: Option<String>,
-    pub session: String,
-    pub address: String,
-    pub zxid: String,
-    pub total_ms: u64,
-    /// The one that took longest.
-    pub stage: String,
-    pub stages_ms: Map<String, Value>,
-}
 
 /// The newest is first. They name znodes whatever their ACLs say.
 pub async fn slow_requests(machines: &Machines) -> Result<Vec<SlowRequest>, Unanswered> {

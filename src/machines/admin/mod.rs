@@ -15,7 +15,6 @@
 mod audit;
 pub mod fields;
 mod gauges;
-mod keeper_words;
 mod lists;
 mod monitor;
 mod prometheus;
@@ -23,13 +22,10 @@ pub mod recipes;
 mod render;
 mod survey;
 mod watch_text;
-mod words;
 
 pub use audit::{AuditLine, audit_lines};
-pub use keeper_words::KeeperFlags;
-pub(crate) use keeper_words::KeeperWord;
 pub use prometheus::{Exporter, Metric, Process, catalogue};
 pub use render::{not_whitelisted, render};
+pub use ringkeeper_state::words::{KeeperFlags, KeeperWord, Whitelist, Word};
 pub use survey::{Gathered, Survey};
 pub(crate) use watch_text::WatchText;
-pub use words::{Whitelist, Word};

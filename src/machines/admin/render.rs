@@ -5,8 +5,8 @@ use std::fmt::Write;
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{Report, Service, Sizes, TreeReport};
 
+use super::Word;
 use super::lists::Detail;
-use super::words::Word;
 use super::{WatchText, lists, monitor};
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";

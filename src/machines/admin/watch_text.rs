@@ -9,7 +9,7 @@ use std::fmt::Write;
 use ringkeeper_state::mail::{Report, Service};
 use ringkeeper_wire::base::SessionId;
 
-use super::words::Word;
+use super::Word;
 
 const FITS: &str = "a String takes everything";
 

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{LinkId, PeerAddress};
-use ringkeeper_zab::{Member, Views};
+pub use ringkeeper_zab::Lists;
 
 /// The listeners of a member (`server.N=host:quorumPort:electionPort`, `observerMasterPort`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,14 +36,6 @@ pub enum EpochFile {
     Accepted,
     /// The last epoch whose history this member has.
     Current,
-}
-
-/// The lists of servers that a member keeps in its configuration.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lists {
-    pub views: Views,
-    /// This server's line in the last list that had it.
-    pub own: Member,
 }
 
 /// To be carried out in order.

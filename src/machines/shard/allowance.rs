@@ -13,35 +13,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use ringkeeper_state::mail::metrics::{Limit, Metrics};
 use ringkeeper_state::watch::{Mode, WatchTable};
+pub use ringkeeper_wire::base::Allowance;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Now, limits};
 
 use super::conn::{Conn, Phase};
 use super::long_reply::PIECE_BYTES;
 use super::{Effects, Settings, Shard};
-
-/// Limits of the whole server; a shard takes its share of those for all clients.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Allowance {
-    /// `ringkeeper.clientMemoryMb`: buffers, waiting requests, watches and identities of all clients.
-    pub memory_bytes: usize,
-    /// `ringkeeper.maxWatches`: of all clients; 0 = unlimited.
-    pub watches: usize,
-    /// `ringkeeper.maxClientWatches`: paths that one connection watches; 0 = unlimited.
-    pub client_watches: usize,
-    /// `ringkeeper.maxClientIdentities` of one connection, its address included.
-    pub identities: usize,
-}
-
-impl Default for Allowance {
-    fn default() -> Allowance {
-        Allowance {
-            memory_bytes: limits::CLIENT_MEMORY_BYTES,
-            watches: 0,
-            client_watches: 0,
-            identities: limits::IDENTITIES_MAX,
-        }
-    }
-}
 
 /// The memory that the clients of all shards take, as each shard reported it in its last `on_tick`.
 #[derive(Clone, Debug, Default)]

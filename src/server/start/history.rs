@@ -4,13 +4,13 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use ringkeeper_config::history_files::HistoryFiles;
 use ringkeeper_config::{Config, history_bounds};
 use ringkeeper_console::Effective;
 use ringkeeper_console::control::Machines;
 use ringkeeper_history::{Bounds, Source, committed, upkeep};
 use ringkeeper_state::journal::{Reach, SegmentId, Standing};
 use ringkeeper_sys::clock;
-use ringkeeper_sys::history_files::HistoryFiles;
 
 const TICK: Duration = Duration::from_millis(200);
 

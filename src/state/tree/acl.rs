@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use ringkeeper_auth::{sasl, tls};
+use ringkeeper_wire::base::acl_names::{is_sasl_name, is_x509_name};
 use ringkeeper_wire::base::{Acl, ErrorCode, Id, OPEN_ACL, limits};
 use ringkeeper_wire::codec::request::RawAcl;
 
@@ -72,8 +72,8 @@ pub fn normalise(raw: &RawAcl, ids: &[Id], rules: &AuthRules) -> Result<Cow<'sta
             }
             "ip" if ip::is_network(&acl.id.id) => list.push(acl.clone()),
             "digest" if rules.digest_enabled && is_digest_id(&acl.id.id) => list.push(acl.clone()),
-            "x509" if rules.x509_enabled && tls::is_name(&acl.id.id) => list.push(acl.clone()),
-            "sasl" if rules.sasl_enabled && sasl::is_name(&acl.id.id) => list.push(acl.clone()),
+            "x509" if rules.x509_enabled && is_x509_name(&acl.id.id) => list.push(acl.clone()),
+            "sasl" if rules.sasl_enabled && is_sasl_name(&acl.id.id) => list.push(acl.clone()),
             _ => return Err(ErrorCode::InvalidAcl),
         }
     }

@@ -5,13 +5,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ringkeeper_config::history_files::HistoryFiles;
 use ringkeeper_config::{Config, Request};
 use ringkeeper_history::answers::{Changes, Past};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::{Bounds, Error, Files, Query, Source, Start, committed};
 use ringkeeper_server::DataDirs;
 use ringkeeper_state::journal::Reach;
-use ringkeeper_sys::history_files::HistoryFiles;
 use ringkeeper_sys::{clock, layout};
 use ringkeeper_wire::base::path;
 

@@ -3,7 +3,7 @@
 use std::io::Write;
 
 use clap::Args;
-use ringkeeper_console::control::SlowRequest;
+use ringkeeper_client::SlowRequest;
 use ringkeeper_wire::base::WallMs;
 
 use super::admin_port::AdminPort;

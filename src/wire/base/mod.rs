@@ -3,6 +3,8 @@
 //! Does not know: wire formats, trees, or whether a session exists.
 
 mod acl;
+pub mod acl_names;
+mod allowance;
 mod error;
 mod former;
 #[cfg(any(test, feature = "testing"))]
@@ -20,6 +22,7 @@ mod throttle;
 mod time;
 
 pub use acl::{Acl, AclList, AuthIds, Id, OPEN_ACL, Perms, open_acl};
+pub use allowance::Allowance;
 pub use error::ErrorCode;
 #[cfg(any(test, feature = "testing"))]
 pub use grid::assert_grid;

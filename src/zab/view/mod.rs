@@ -24,6 +24,14 @@ pub struct MemberAddress {
     pub election_port: u16,
 }
 
+/// The lists of servers that a member keeps in its configuration.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Lists {
+    pub views: Views,
+    /// This server's line in the last list that had it.
+    pub own: Member,
+}
+
 /// One `server.N` line.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Member {

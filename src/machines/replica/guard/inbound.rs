@@ -7,7 +7,7 @@ use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::codec::proof::{self, Status};
 use ringkeeper_wire::codec::vote::Preamble;
 
-use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT, settings};
 use crate::replica::{PeerEffect, PeerPort};
 
 /// How long a caller may take from its preamble to its first token. It normally sends both together.
@@ -75,8 +75,8 @@ impl Inbound {
             if !proof::may_begin(&self.received) {
                 return self.fail(AuthError::NoProof, context);
             }
-            let record =
-                proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
+            let record = proof::cut(&self.received, settings::token_bytes_max(context.settings))
+                .map_err(AuthError::Malformed)?;
             let Some((_, token, length)) = record else { break };
             let token: Box<[u8]> = token.into();
             self.received.drain(..length);
@@ -106,7 +106,7 @@ impl Inbound {
     pub fn on_ticket(&mut self, news: TicketNews, context: &mut LinkContext<'_>) -> AuthResult {
         self.awaits_kerberos = false;
         let answer = news.map_err(AuthError::Kerberos).and_then(|Ticket { token, client }| {
-            client.iter().try_for_each(|(principal, wanted)| context.settings.admit(principal, wanted))?;
+            client.iter().try_for_each(|(principal, wanted)| settings::admit(context.settings, principal, wanted))?;
             Ok(TokenReply { token: token.unwrap_or_default(), is_last: client.is_some() })
         });
         self.reply(answer, context)

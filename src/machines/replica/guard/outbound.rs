@@ -12,7 +12,7 @@ use ringkeeper_wire::base::{Instant, PeerAddress};
 use ringkeeper_wire::codec::proof::{self, Status};
 use ringkeeper_wire::codec::vote::{Preamble, PreambleVersion};
 
-use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT};
+use super::{AuthError, AuthResult, AuthState, LinkContext, WAIT, settings};
 use crate::replica::PeerEffect;
 
 /// How long a whole proof may take.
@@ -96,7 +96,7 @@ impl Outbound {
         }
         self.since = now;
         if let Some(Account::Kerberos(keytab)) = &context.settings.account {
-            context.order(TicketOrder::Call { service: context.settings.service_at(&self.host, keytab) });
+            context.order(TicketOrder::Call { service: settings::service_at(context.settings, &self.host, keytab) });
             self.stage = OutboundStage::FetchingTicket { preamble_bytes };
         } else {
             send_first_token(preamble_bytes, b"", context);
@@ -106,7 +106,8 @@ impl Outbound {
 
     pub fn on_bytes(&mut self, bytes: &[u8], context: &mut LinkContext<'_>) -> AuthResult {
         self.received.extend_from_slice(bytes);
-        let record = proof::cut(&self.received, context.settings.token_bytes_max()).map_err(AuthError::Malformed)?;
+        let record =
+            proof::cut(&self.received, settings::token_bytes_max(context.settings)).map_err(AuthError::Malformed)?;
         let Some((status, token, length)) = record else { return WAIT };
         self.stage = match (&self.stage, status, &context.settings.account) {
             (OutboundStage::AwaitingChallenge, Status::InProgress, Some(Account::DigestMd5(user))) => {

@@ -1,65 +1,33 @@
-//! Which callers are members, and the account with which this member calls.
+//! What follows from the settings: which callers are members, and which principal is called.
 
-use ringkeeper_auth::sasl::{Account, Keytab, Mechanism};
+pub use ringkeeper_auth::sasl::GuardSettings;
+use ringkeeper_auth::sasl::Keytab;
 use ringkeeper_wire::base::limits;
 
 use super::AuthError;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GuardSettings {
-    /// How callers log in.
-    pub callers: Mechanism,
-    /// A caller without a proof is refused (`quorum.auth.serverRequireSasl`).
-    pub is_required: bool,
-    /// `None`: this member proves nothing (`quorum.auth.learnerRequireSasl=false`).
-    pub account: Option<Account>,
-    /// Kerberos: the principal of a member that is called, with `_HOST` for its host
-    /// (`quorum.auth.kerberos.servicePrincipal`).
-    pub service: String,
-    /// Kerberos: the hosts in the list of servers. A caller's principal must name one of them.
-    pub hosts: Vec<String>,
+pub(super) fn token_bytes_max(settings: &GuardSettings) -> usize {
+    if settings.keytabs().next().is_some() { limits::KERBEROS_TOKEN_BYTES_MAX } else { limits::SASL_TOKEN_BYTES_MAX }
 }
 
-impl GuardSettings {
-    /// For the operator.
-    pub fn line(&self) -> String {
-        let must = if self.is_required { "must" } else { "may" };
-        let does = if self.account.is_some() { "proves" } else { "does not prove" };
-        let how = match &self.callers {
-            Mechanism::DigestMd5(users) => format!("as one of {} users", users.len()),
-            Mechanism::Kerberos(_) => format!("by Kerberos as a principal of {}", self.hosts.join(" or ")),
-        };
-        format!("SASL: members that call {must} prove who they are, {how}; this one {does} who it is")
+/// The principal of the member at `host`. Unless it names a realm, it has the realm of `caller`.
+pub(super) fn service_at(settings: &GuardSettings, host: &str, caller: &Keytab) -> String {
+    let service = settings.service.replace("/_HOST", &format!("/{}", host.to_lowercase()));
+    match caller.principal.as_deref().and_then(|principal| principal.split_once('@')) {
+        Some((_, realm)) if !service.contains('@') => format!("{service}@{realm}"),
+        _ => service,
     }
+}
 
-    /// The keys of Kerberos that this member needs.
-    pub fn keytabs(&self) -> impl Iterator<Item = &Keytab> {
-        self.callers.keytab().into_iter().chain(self.account.as_ref().and_then(Account::keytab))
+/// A member is `service/host@REALM` with a host from the list of servers, and acts under its own name.
+pub(super) fn admit(settings: &GuardSettings, principal: &str, wanted: &str) -> Result<(), AuthError> {
+    if principal != wanted {
+        return Err(AuthError::Impersonation { principal: principal.to_owned() });
     }
-
-    pub(super) fn token_bytes_max(&self) -> usize {
-        if self.keytabs().next().is_some() { limits::KERBEROS_TOKEN_BYTES_MAX } else { limits::SASL_TOKEN_BYTES_MAX }
-    }
-
-    /// The principal of the member at `host`. Unless it names a realm, it has the realm of `caller`.
-    pub(super) fn service_at(&self, host: &str, caller: &Keytab) -> String {
-        let service = self.service.replace("/_HOST", &format!("/{}", host.to_lowercase()));
-        match caller.principal.as_deref().and_then(|principal| principal.split_once('@')) {
-            Some((_, realm)) if !service.contains('@') => format!("{service}@{realm}"),
-            _ => service,
-        }
-    }
-
-    /// A member is `service/host@REALM` with a host from the list of servers, and acts under its own name.
-    pub(super) fn admit(&self, principal: &str, wanted: &str) -> Result<(), AuthError> {
-        if principal != wanted {
-            return Err(AuthError::Impersonation { principal: principal.to_owned() });
-        }
-        // Behind a backslash, a separator is a part of a name.
-        let is_plain = !principal.contains('\\');
-        match principal.split(['/', '@']).collect::<Vec<_>>()[..] {
-            [_, host, _] if is_plain && self.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host)) => Ok(()),
-            _ => Err(AuthError::UnlistedHost { principal: principal.to_owned() }),
-        }
+    // Behind a backslash, a separator is a part of a name.
+    let is_plain = !principal.contains('\\');
+    match principal.split(['/', '@']).collect::<Vec<_>>()[..] {
+        [_, host, _] if is_plain && settings.hosts.iter().any(|listed| listed.eq_ignore_ascii_case(host)) => Ok(()),
+        _ => Err(AuthError::UnlistedHost { principal: principal.to_owned() }),
     }
 }

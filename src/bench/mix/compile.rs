@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use super::setup::{Setup, Znode};
 use super::spec::{Request, Size, Source, Spec, Text, Weighted};
-use crate::bench::plan::{self, Kind};
-use crate::bench::wire;
+use crate::plan::{self, Kind};
+use crate::wire;
 
 /// A mix, ready to be drawn from. Each connection keeps its changing state for itself (`ConnState`).
 pub struct Mix {

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use ringkeeper_history::{Files, Folder, Stored};
 
-use crate::cached_file::CachedFile;
-use crate::durable::private;
-use crate::layout::OURS;
+use ringkeeper_sys::cached_file::CachedFile;
+use ringkeeper_sys::durable::private;
+use ringkeeper_sys::layout::OURS;
 
 #[derive(Clone, Debug)]
 pub struct HistoryFiles {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use ringkeeper_wire::base::SplitMix64;
 
 use super::spec::{SetupNode, Size, Source, Text};
-use crate::bench::plan::{self};
+use crate::plan::{self};
 
 /// The characters in keeper-bench's names and random values.
 pub const LETTERS: &[u8; 62] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";

@@ -9,8 +9,8 @@ use ringkeeper_wire::base::SplitMix64;
 use super::compile::{Choice, Data, Mix, Op, Paths};
 use super::setup::LETTERS;
 use super::spec::Size;
-use crate::bench::plan::RequestInfo;
-use crate::bench::wire::{Ask, FrameWriter};
+use crate::plan::RequestInfo;
+use crate::wire::{Ask, FrameWriter};
 
 /// The state of one connection.
 pub struct ConnState {

@@ -4,7 +4,7 @@
 //! 640 connections ask one request at a time. The mixes differ in their shares, and one in the size of values.
 
 use super::spec::{Request, RunDefaults, SetupNode, Size, Source, Spec, Text, Weighted};
-use crate::bench::Workload;
+use crate::Workload;
 
 const HOT: &str = "/e2e/prod/hot";
 const POOL: &str = "/e2e/prod/pool";

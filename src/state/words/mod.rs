@@ -1,9 +1,11 @@
 //! The four-letter words: their bytes on the wire, the whitelist, and the survey that each of them needs (parity
 //! section 7.1).
 
-use ringkeeper_state::mail::SurveyKind;
+mod keeper;
 
-use super::KeeperWord;
+pub use keeper::{KeeperFlags, KeeperWord};
+
+use crate::mail::SurveyKind;
 
 /// ZK: FourLetterCommands.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -133,7 +135,8 @@ impl Whitelist {
         Whitelist(keepers.fold(bits, |bits, (word, _)| bits | keeper_bit(word)))
     }
 
-    pub(crate) fn allows_keepers(self, word: KeeperWord) -> bool {
+    #[doc(hidden)]
+    pub fn allows_keepers(self, word: KeeperWord) -> bool {
         self.0 & keeper_bit(word) != 0
     }
 

@@ -35,7 +35,7 @@ impl KeeperWord {
 pub struct KeeperFlags(u16);
 
 impl KeeperFlags {
-    pub(crate) fn offered(has_writes: bool) -> KeeperFlags {
+    pub fn offered(has_writes: bool) -> KeeperFlags {
         KeeperFlags(keeper_flags(has_writes).iter().fold(0, |bits, (_, is_on)| bits << 1 | u16::from(*is_on)))
     }
 
@@ -48,11 +48,11 @@ impl KeeperFlags {
         })
     }
 
-    pub(crate) fn without(self, others: KeeperFlags) -> KeeperFlags {
+    pub fn without(self, others: KeeperFlags) -> KeeperFlags {
         KeeperFlags(self.0 & !others.0)
     }
 
-    pub(crate) fn to_bytes(self) -> [u8; 2] {
+    pub fn to_bytes(self) -> [u8; 2] {
         self.0.to_be_bytes()
     }
 
@@ -62,7 +62,7 @@ impl KeeperFlags {
     }
 
     /// For clients that read no flags: 1 stands for the first flag, and 2 for the first two.
-    pub(crate) fn api_version(self) -> &'static str {
+    pub fn api_version(self) -> &'static str {
         ["0", "1", "2"][self.0.leading_ones().min(2) as usize]
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::draw::write_name;
 use super::spec::{Size, Source, Spec, Text, Weighted};
 use super::*;
-use crate::bench::Workload;
+use crate::Workload;
 use ringkeeper_wire::base::SplitMix64;
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
