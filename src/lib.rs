@@ -210,7 +210,7 @@ pub mod shell {
 /// The deterministic simulator.
 #[cfg(feature = "sim")]
 pub mod sim {
-    pub use ringkeeper_sim::{Options, Sabotage, Summary, Violation, cluster, run, run_alone};
+    pub use ringkeeper_sim::{Invariant, Options, Sabotage, Summary, Violation, cluster, run, run_alone};
 }
 
 /// A server's state as bytes.

@@ -31,31 +31,26 @@ fn replay() {
 }
 
 #[test]
-fn a_handshake_that_is_granted_after_two_later_ones_breaks_no_promise() {
-    run(111_358, None).unwrap_or_else(|violation| panic!("{violation}"));
-}
-
-#[test]
 fn the_same_seed_gives_the_same_run() {
     seeds::are_repeatable(run);
 }
 
 #[test]
 fn a_write_of_a_connection_that_its_client_has_left_is_noticed() {
-    seeds::notice(run, Sabotage::IgnoresMoves, &["invariant 6"]);
+    seeds::notice(run, Sabotage::IgnoresMoves, &[6]);
 }
 
 #[test]
 fn a_linearizable_read_without_a_quorum_is_noticed() {
-    seeds::notice(run, Sabotage::ReadsWithoutQuorum, &["invariant 58"]);
+    seeds::notice(run, Sabotage::ReadsWithoutQuorum, &[58]);
 }
 
 #[test]
 fn an_end_of_a_session_that_is_told_before_its_commit_is_noticed() {
-    seeds::notice(run, Sabotage::EndsBeforeCommit, &["invariant 59"]);
+    seeds::notice(run, Sabotage::EndsBeforeCommit, &[59]);
 }
 
 #[test]
 fn a_needless_snapshot_for_a_member_that_holds_clients_is_noticed() {
-    seeds::notice(run, Sabotage::PrefersSnapshots, &["invariant 57"]);
+    seeds::notice(run, Sabotage::PrefersSnapshots, &[57]);
 }

@@ -25,7 +25,7 @@ fn no_seed_breaks_a_promise() {
     // A world in which nothing happens keeps every promise.
     assert!(total.replies > count * 50 && total.events > count && total.transactions > count * 30);
     assert!(count < 50 || (total.crashes > count / 2 && total.snapshots > count / 2 && total.expired > count / 2));
-    assert!(count < 500 || total.refused_boots > count / 50);
+    assert!(count < 200 || total.refused_boots > count / 50);
 }
 
 #[test]
@@ -40,36 +40,36 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn an_acknowledgement_before_the_disk_is_noticed() {
-    seeds::notice(run_alone, Sabotage::AckBeforeDisk, &["invariant 33"]);
+    seeds::notice(run_alone, Sabotage::AckBeforeDisk, &[33]);
 }
 
 /// Either a reply is missing or the journal behind a snapshot: both are promises of what was on disk.
 #[test]
 fn a_disk_that_lies_is_noticed() {
-    seeds::notice(run_alone, Sabotage::LyingDisk, &["invariant 33", "invariants 33", "although it has been written"]);
+    seeds::notice(run_alone, Sabotage::LyingDisk, &[33]);
 }
 
 #[test]
 fn a_segment_that_is_packed_too_early_is_noticed() {
-    seeds::notice(run_alone, Sabotage::PacksTooEarly, &["invariant 33", "invariants 33"]);
+    seeds::notice(run_alone, Sabotage::PacksTooEarly, &[33]);
 }
 
 #[test]
 fn a_watch_event_after_its_reply_is_noticed() {
-    seeds::notice(run_alone, Sabotage::EventAfterReply, &["invariant 9", "invariant 10"]);
+    seeds::notice(run_alone, Sabotage::EventAfterReply, &[9, 10]);
 }
 
 #[test]
 fn a_quota_that_is_not_enforced_is_noticed() {
-    seeds::notice(run_alone, Sabotage::QuotaIgnored, &["-125"]);
+    seeds::notice(run_alone, Sabotage::QuotaIgnored, &[1]);
 }
 
 #[test]
 fn a_tree_that_outgrows_its_limit_is_noticed() {
-    seeds::notice(run_alone, Sabotage::TreeWithoutLimit, &["beyond Capacity"]);
+    seeds::notice(run_alone, Sabotage::TreeWithoutLimit, &[52]);
 }
 
 #[test]
 fn a_shard_that_answers_without_a_look_at_what_is_committed_is_noticed() {
-    seeds::notice(run_alone, Sabotage::LooksTooLate, &["old answer"]);
+    seeds::notice(run_alone, Sabotage::LooksTooLate, &[61]);
 }

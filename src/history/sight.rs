@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ringkeeper_state::tree::{Tree, acl};
 use ringkeeper_wire::base::{Acl, AclList, Perms, Zxid, path};
 use ringkeeper_wire::codec::txn::{Entry, Txn};
+use ringkeeper_wire::marks::mark;
 
 use crate::answers::{Change, Znode};
 use crate::error::Error;
@@ -169,7 +170,9 @@ impl Sight<'_> {
         let deleted = BTreeSet::from_iter(deleted.map(|change| (change.zxid, change.path.as_str())));
         let is_settled = |path: &str, zxid| {
             let (present, _) = &today.present[path];
-            present.has_first_acl && present.was_there_at(zxid) && !deleted.contains(&(zxid, path))
+            present.has_first_acl
+                && present.was_there_at(zxid)
+                && !(deleted.contains(&(zxid, path)) && mark("a multi has replaced the znode"))
         };
         let unsettled =
             changes.iter().flat_map(|change| guards(&change.path, top).filter(|path| !is_settled(path, change.zxid)));

@@ -6,6 +6,7 @@ use ringkeeper_state::journal::{SegmentId, Walk};
 use ringkeeper_state::snapshot::SnapshotHead;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{self, Entry};
+use ringkeeper_wire::marks::mark;
 
 use crate::Source;
 use crate::error::{Error, Gap, Start};
@@ -277,7 +278,9 @@ impl<'a> Timeline<'a> {
                 if gap.after <= last {
                     return Err(Error::Damaged(gap));
                 }
-                doubt = Some(format!("The {gap}. If a clock went back there, this time may have occurred again."));
+                if mark("a gap may hide the same time") {
+                    doubt = Some(format!("The {gap}. If a clock went back there, this time may have occurred again."));
+                }
             }
             if found.is_some() {
                 let doubts = self.jump_before(at, last, time)?.into_iter().chain(doubt);

@@ -81,7 +81,7 @@ impl Capacity {
         let is_checked = if let Txn::Multi(ops) = txn { ops.iter().all(only_adds) } else { only_adds(txn) };
         match self.weight(model) {
             after if is_checked && after > before.max(self.highest) => {
-                Err(format!("the tree grows from {before} to {after} bytes, beyond {self:?}"))
+                Err(format!("the tree grows from {before} to {after} bytes, beyond {self:?} (invariant 52)"))
             }
             _ => Ok(()),
         }

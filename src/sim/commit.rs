@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringkeeper_wire::base::Id;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
+use ringkeeper_wire::marks::mark;
 
 use super::capacity::Capacity;
 use super::model::Model;
@@ -125,9 +126,11 @@ impl Commits {
                 expired.push(Expired { session, opened_ms: self.model.session(session).unwrap_or(0) });
                 return Ok(());
             }
-            // The operator has come too late.
             Txn::Error { code: SESSION_EXPIRED }
-                if xid == 0 && self.operator_ends.contains(&session) && self.model.session(session).is_none() =>
+                if xid == 0
+                    && self.operator_ends.contains(&session)
+                    && self.model.session(session).is_none()
+                    && mark("the operator comes too late") =>
             {
                 return Ok(());
             }

@@ -114,6 +114,11 @@ impl Disk {
         format!("snapshot {}", how.apply_to((&mut self.snapshots, &old.snapshots), newest, rng))
     }
 
+    #[cfg(test)]
+    pub(super) fn copy_snapshot(&mut self, from: Zxid, to: Zxid) {
+        self.snapshots.insert(to.0, self.snapshots[&from.0].clone());
+    }
+
     pub(super) fn take_snapshots_of(&mut self, old: Disk) {
         self.snapshots = old.snapshots;
     }
@@ -221,7 +226,7 @@ impl Disk {
     /// replaced.
     pub fn prepare(&mut self, preparing: Preparing) -> Result<(), String> {
         if self.last_batch.is_some_and(|(segment, _)| segment >= preparing.segment.0) {
-            return Err(format!("{:?} is prepared although it has been written", preparing.segment));
+            return Err(format!("{:?} is prepared although it has been written (invariant 33)", preparing.segment));
         }
         self.segments.remove(&preparing.segment.0);
         self.preparing.push(preparing);

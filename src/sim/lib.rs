@@ -39,4 +39,4 @@ mod write_model;
 pub use cluster::{Sabotage, Summary, run, run_alone};
 #[doc(hidden)]
 pub use run::Options;
-pub use run::Violation;
+pub use run::{Invariant, Violation};

@@ -22,6 +22,18 @@ pub struct Violation {
     pub trace: Vec<String>,
 }
 
+/// An invariant, by its number in `invariants.md`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Invariant(pub u8);
+
+impl Violation {
+    /// The invariants that the failed check cites. A panic cites none.
+    pub fn invariants(&self) -> Vec<Invariant> {
+        let lists = self.what.split("(invariant").skip(1).filter_map(|rest| rest.split_once(')'));
+        lists.flat_map(|(list, _)| list.split([' ', ','])).filter_map(|word| word.parse().ok().map(Invariant)).collect()
+    }
+}
+
 impl std::fmt::Display for Violation {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for line in &self.trace {
@@ -45,4 +57,12 @@ pub(super) fn run_traced(
             Box::new(Violation { what: format!("{}; and the replay differs: {other:?}", violation.what), ..violation })
         }
     })
+}
+
+#[test]
+fn only_cited_numbers_are_invariants() {
+    let of = |what: &str| Violation { test: "", seed: 0, step: 0, what: what.into(), trace: Vec::new() }.invariants();
+    assert_eq!(of("0x33 is lost after 19 ms (invariant 6)"), [Invariant(6)]);
+    assert_eq!(of("a digest (invariants 2, 42), at 7"), [Invariant(2), Invariant(42)]);
+    assert_eq!(of("a machine panics: 33"), []);
 }

@@ -2,6 +2,7 @@
 //! other.
 
 use ringkeeper_wire::base::{Acl, Id, Perms, limits};
+use ringkeeper_wire::marks::mark;
 
 use super::client_checker::KNOWN_DIGESTS;
 use super::model::Model;
@@ -37,6 +38,7 @@ const UNKNOWN: [i32; 6] = [0, 10, 13, 23, 99, 1000];
 
 /// The next request of a client.
 pub fn next(rng: &mut Rng, model: &Model) -> Op {
+    _ = mark("the workload is drawn");
     if model.quotas && rng.chance(40) {
         return quotas::ask(rng);
     }
@@ -88,6 +90,7 @@ pub fn next(rng: &mut Rng, model: &Model) -> Op {
 
 /// An auth with one of the known identities, for linearizable reads, or with an unknown scheme.
 pub fn auth(rng: &mut Rng) -> Op {
+    _ = mark("the workload is drawn");
     match rng.below(20) {
         0 => Op::Auth { scheme: "nonesuch", credential: b"x" },
         1 => Op::Auth { scheme: "ip", credential: b"" },

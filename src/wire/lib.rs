@@ -6,3 +6,4 @@
 
 pub mod base;
 pub mod codec;
+pub mod marks;

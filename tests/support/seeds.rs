@@ -3,10 +3,13 @@
 #[path = "../../src/cli/log_targets.rs"]
 mod log_targets;
 
+use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ringkeeper::sim::{Sabotage, Summary, Violation};
+use ringkeeper::sim::{Invariant, Sabotage, Summary, Violation};
+use ringkeeper_wire::marks;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
@@ -26,7 +29,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 /// Runs `RINGKEEPER_SEEDS` seeds from `RINGKEEPER_FIRST` on, on every processor. Returns their number, and the sum of
-/// their summaries. By default a debug build runs fewer.
+/// their summaries. By default a debug build runs fewer. Prints the coverage marks that no seed has reached.
 ///
 /// # Panics
 /// If a run broke a promise. Each such run is reported at once, and the others go on.
@@ -60,11 +63,16 @@ pub fn all(simulate: Simulate) -> (u64, Summary) {
         }
     };
     let mut total = Summary::default();
+    let mut unreached = marks_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     std::thread::scope(|scope| {
         let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        let all: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
-        all.into_iter().for_each(|one| total += one.join().expect("no run panics"));
+        let all: Vec<_> = (0..threads).map(|_| scope.spawn(|| marks::record(None, worker))).collect();
+        for (summary, reached) in all.into_iter().map(|one| one.join().expect("no run panics")) {
+            total += summary;
+            unreached.retain(|mark| !reached.contains(mark.as_str()));
+        }
     });
+    println!("marks that none of {count} seeds from {first} has reached: {unreached:#?}");
     let broken = broken.into_inner().expect("nobody panics while holding it");
     assert!(broken.is_empty(), "these seeds broke a promise: {broken:?}");
     (count, total)
@@ -94,9 +102,24 @@ pub fn are_repeatable(simulate: Simulate) {
     }
 }
 
-/// Checks that one of 500 seeds notices the sabotage, and that its violation contains one of the texts `by`.
-pub fn notice(simulate: Simulate, sabotage: Sabotage, by: &[&str]) {
-    let found = (1..=500).find_map(|seed| simulate(seed, Some(sabotage)).err());
-    let what = found.unwrap_or_else(|| panic!("{sabotage:?} went unnoticed for 500 seeds")).what;
-    assert!(by.iter().any(|word| what.contains(word)), "{what}");
+/// Checks that the sabotage breaks one of the invariants `by` within 500 seeds. A run that another check ends first
+/// does not show that these invariants are checked.
+pub fn notice(simulate: Simulate, sabotage: Sabotage, by: &[u8]) {
+    let mut others = Vec::new();
+    for violation in (1..=500).filter_map(|seed| simulate(seed, Some(sabotage)).err()) {
+        if by.iter().any(|number| violation.invariants().contains(&Invariant(*number))) {
+            return;
+        }
+        others.push(violation.what);
+    }
+    panic!("{sabotage:?} broke none of the invariants {by:?} in 500 seeds; otherwise: {:?}", others.first());
+}
+
+/// The names of all coverage marks in these sources.
+fn marks_in(path: &Path) -> BTreeSet<String> {
+    if let Ok(entries) = path.read_dir() {
+        return entries.flat_map(|entry| marks_in(&entry.unwrap().path())).collect();
+    }
+    let text = std::fs::read_to_string(path).ok().filter(|text| text.contains("marks::mark;")).unwrap_or_default();
+    text.split("mark(\"").skip(1).filter_map(|rest| Some(rest.split_once('"')?.0.to_owned())).collect()
 }

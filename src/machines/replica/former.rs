@@ -1,4 +1,4 @@
-//! Names of 0.1.0 that lead to today's items, so that its programs compile.
+//! Names of earlier releases that lead to today's items, so that their programs compile.
 
 use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_wire::base::{Now, Zxid};
@@ -7,6 +7,9 @@ use super::{Effects, Replica};
 
 #[doc(hidden)]
 impl Replica {
+    /// Has no effect: sabotages are in the simulated driver.
+    pub fn sabotage(&mut self, _: (bool, bool)) {}
+
     pub fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut Effects) {
         self.on_disk(DiskNews::Landed(batch), now, out);
     }

@@ -164,14 +164,6 @@ impl Replica {
         self.member.iter_mut().for_each(|member| member.election_hold.hold_ms = hold_ms);
     }
 
-    /// The simulator's sabotages: moves of sessions are not noted, and read barriers are answered without a quorum.
-    #[doc(hidden)]
-    pub fn sabotage(&mut self, (ignores_moves, asks_nobody): (bool, bool)) {
-        if let Some(member) = &mut self.member {
-            (member.election_hold.ignores_moves, member.barriers.asks_nobody) = (ignores_moves, asks_nobody);
-        }
-    }
-
     /// Whether a snapshot also waits until the journal has grown by about the size of the last one, as it does unless
     /// `snapCount` is set.
     #[doc(hidden)]

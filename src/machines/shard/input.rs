@@ -10,6 +10,7 @@ use ringkeeper_wire::codec::reply::{self, ConnectResponse};
 use ringkeeper_wire::codec::request::{ConnectRequest, PlainRead, Request, RequestHeader, first_path, is_ordered};
 use ringkeeper_wire::codec::wide::Hello;
 use ringkeeper_wire::codec::{Malformed, Reader, frame};
+use ringkeeper_wire::marks::mark;
 
 use super::conn::Phase;
 use super::keeper_writes::keep_request;
@@ -320,7 +321,11 @@ impl Shard {
         let op = OpCode::from_i32(header.op);
         // ZooKeeper does not count a login as a sign of life. But a client that gets an answer takes its session for
         // alive, so with a lease it counts.
-        if matches!(op, Some(OpCode::Auth | OpCode::Sasl)) && c.lease.is_some() && self.settings.admits(&c.ids) {
+        if matches!(op, Some(OpCode::Auth | OpCode::Sasl))
+            && c.lease.is_some()
+            && self.settings.admits(&c.ids)
+            && mark("a login touches the session")
+        {
             self.touches.touch(c, &self.lease, now.mono);
         }
         match op {

@@ -4,6 +4,7 @@ use ringkeeper_machines::replica::EmptyDisk;
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
 use super::file_faults::FileFaultState;
@@ -27,8 +28,6 @@ impl<M: Machine> Cluster<M> {
             Err(error) => return self.refused(member, &error),
         };
         self.show_room(member, &mut booted);
-        let bugs = (self.is_sabotaged(Sabotage::IgnoresMoves), self.is_sabotaged(Sabotage::ReadsWithoutQuorum));
-        booted.machine.replica().into_iter().for_each(|replica| replica.sabotage(bugs));
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;
@@ -127,7 +126,9 @@ impl<M: Machine> Cluster<M> {
         }
         if zxid < 0 {
             if !this.lost {
-                return Err(format!("member {member} has nothing to show for itself, but its disk is whole"));
+                return Err(format!(
+                    "member {member} has nothing to show for itself, but its disk is whole (invariant 35)"
+                ));
             }
             // At the next start the disk is still without a history, unless a leader has sent one.
             (this.durable, this.logged, this.floor) = (0, 0, 0);
@@ -151,7 +152,7 @@ impl<M: Machine> Cluster<M> {
             }
             Some(_) => {}
         }
-        if zxid > this.durable {
+        if zxid > this.durable && mark("a start finds records that no note names") {
             this.file_faults.outdate_note();
         }
         (this.durable, this.logged) = (zxid, zxid);

@@ -117,21 +117,12 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let member = *self.clients[number].rng.pick(&up);
+        if self.plan.is_scripted {
+            return self.dial_member(number, member, 20 * self.plan.tick_ms);
+        }
         let ticks = if self.plan.is_steady(number) { 40 } else { self.clients[number].rng.between(0, 25) as i32 };
         let hello = self.clients[number].hello(ticks * self.plan.tick_ms / 2);
-        let address = self.clients[number].address.clone();
-        let link = self.open_connection(Some(number), &address, member, hello.clone())?;
-        self.clients[number].link = Some(link);
-        if hello.session != 0 {
-            self.history.commits.came_back.insert(hello.session);
-            self.expiry.on_timeout_asked(hello.session, hello.timeout_ms.max(self.plan.tick_ms * 2));
-            let before = self.homes[number].replace(member);
-            self.summary.moves += u64::from(before.is_some_and(|before| before != member));
-        } else {
-            self.homes[number] = Some(member);
-        }
-        self.note(|| format!("client {number} connects to member {member} by link {link}: {hello:?}"));
-        self.send(link, hello.frame());
+        self.send_hello(number, member, &hello)?;
         // A client library sends identities, watches and earlier requests before it gets an answer.
         let mut ops = Vec::new();
         if self.clients[number].rng.chance(300) {
@@ -145,6 +136,29 @@ impl<M: Machine> Cluster<M> {
             self.ask(number, ops);
         }
         Ok(())
+    }
+
+    pub(super) fn send_hello(&mut self, number: usize, member: usize, hello: &Hello) -> Result<(), String> {
+        let address = self.clients[number].address.clone();
+        let link = self.open_connection(Some(number), &address, member, hello.clone())?;
+        self.clients[number].link = Some(link);
+        if hello.session != 0 {
+            self.history.commits.came_back.insert(hello.session);
+            self.expiry.on_timeout_asked(hello.session, hello.timeout_ms.max(self.plan.tick_ms * 2));
+            let before = self.homes[number].replace(member);
+            self.summary.moves += u64::from(before.is_some_and(|before| before != member));
+        } else {
+            self.homes[number] = Some(member);
+        }
+        self.note(|| format!("client {number} connects to member {member} by link {link}: {hello:?}"));
+        self.send(link, hello.frame());
+        Ok(())
+    }
+
+    /// Sends a handshake with the right password, and nothing behind it.
+    pub(super) fn dial_member(&mut self, number: usize, member: usize, timeout_ms: i32) -> Result<(), String> {
+        let hello = Hello { password: self.clients[number].password, ..self.clients[number].hello(timeout_ms) };
+        self.send_hello(number, member, &hello)
     }
 
     /// Whether the member listens on its client port.

@@ -325,7 +325,7 @@ impl<M: Machine> Cluster<M> {
             return Err(format!("a batch of {} records claims {}", bodies.len(), batch.record_count));
         }
         for body in bodies {
-            self.on_record(member, body)?;
+            self.on_record(member, &self.show_moves(body))?;
         }
         let this = &mut self.members[member];
         let takes_over = this.epochs.current < this.epochs.accepted;
@@ -370,7 +370,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn mail_shard(&mut self, member: usize, shard: usize, mail: ToShard) {
+    pub(super) fn mail_shard(&mut self, member: usize, shard: usize, mail: ToShard) {
         if matches!(mail, ToShard::Lease(_)) && self.is_sabotaged(Sabotage::NoLeases) {
             return;
         }
@@ -401,6 +401,7 @@ impl<M: Machine> Cluster<M> {
         let queue = &mut server.to_replica[shard].queue;
         let take = if all { queue.len() } else { queue.len().min(1) };
         let mut mail: Vec<_> = queue.drain(..take).collect();
+        mail.retain(|mail| !self.answer_barrier_at_once(member, mail));
         if mail.is_empty() {
             return Ok(());
         }

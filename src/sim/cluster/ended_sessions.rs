@@ -32,6 +32,10 @@ impl<M: Machine> Cluster<M> {
         if !runs || self.plan.is_steady(client) {
             return Ok(());
         }
+        self.end_session_of(client, member)
+    }
+
+    pub(super) fn end_session_of(&mut self, client: usize, member: usize) -> Result<(), String> {
         let (session, mut ending) = (SessionId(self.clients[client].session), None);
         let is_first_try = self.history.commits.operator_ends.insert(session.0);
         self.replica_turn(member, |machine, now, out| {

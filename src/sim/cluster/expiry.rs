@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::marks::mark;
+
 use super::member::DRIFT_PER_MILLE;
 
 /// The last touches of a session, in microseconds.
@@ -116,7 +118,13 @@ impl ExpiryChecker {
         let known_ms = match told {
             Some((_, told_ms)) => touch.timeout_ms.min(*told_ms),
             // A leader that is cut off does not learn of a longer timeout that its successor grants.
-            None if is_own && hello.is_none() => touch.timeout_ms.min(touch.requested_with_ms),
+            None if is_own
+                && hello.is_none()
+                && touch.requested_with_ms < touch.timeout_ms
+                && mark("a leader knows only the shorter timeout") =>
+            {
+                touch.requested_with_ms
+            }
             None if is_own => touch.timeout_ms,
             None => touch.timeout_ms.min(touch.opened_ms),
         };

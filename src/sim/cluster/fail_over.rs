@@ -77,13 +77,17 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn lose_leader(&mut self, stop: Stop) -> Result<(), String> {
+    pub(super) fn lose_leader(&mut self, stop: Stop) -> Result<(), String> {
         // Members hold their clients once the leader has given them a lease.
         self.run_until(self.now + 200_000)?;
         let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
             return Ok(());
         };
-        let cut = if self.rng.chance(250) { self.leave_a_write_behind(reign.member)? } else { Vec::new() };
+        let cut = if !self.plan.is_scripted && self.rng.chance(250) {
+            self.leave_a_write_behind(reign.member)?
+        } else {
+            Vec::new()
+        };
         let links = self.put_requests_in_flight(reign.member)?;
         let (killed_at, resets) = (self.now, self.reset_counts());
         self.stop_member(reign.member, stop);

@@ -117,7 +117,7 @@ impl<M: Machine> Cluster<M> {
                 0 | 1 => false,
                 2 => self.damage_disk(member),
                 3 => self.mount_foreign_disk(member),
-                _ => self.inject_file_fault(member),
+                _ => self.inject_file_fault(member, None),
             };
         if !is_damaged {
             self.lose_disk(member);

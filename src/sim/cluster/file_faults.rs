@@ -14,9 +14,36 @@ use super::epochs::EpochFiles;
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::disk::{Disk, FileFault};
+use crate::rng::Rng;
 
 /// By so many epochs the other ensemble is ahead.
 const AHEAD: i64 = 1_000;
+
+/// The file that a fault hits, or the directory that comes back from a backup.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    Segment,
+    Snapshot,
+    AcceptedEpoch,
+    CurrentEpoch,
+    Note,
+    DataDir,
+    DataLogDir,
+}
+
+impl Target {
+    fn draw(rng: &mut Rng) -> Target {
+        match rng.below(10) {
+            0..=2 => Target::Segment,
+            3 | 4 => Target::Snapshot,
+            5 => Target::AcceptedEpoch,
+            6 => Target::CurrentEpoch,
+            7 => Target::Note,
+            8 => Target::DataDir,
+            _ => Target::DataLogDir,
+        }
+    }
+}
 
 #[derive(Default)]
 pub struct FileFaultState {
@@ -87,8 +114,8 @@ impl<M: Machine> Cluster<M> {
         this.file_faults.backup = Some(Box::new((this.disk.clone(), this.epochs.clone())));
     }
 
-    /// Returns whether a file has changed.
-    pub(super) fn inject_file_fault(&mut self, member: usize) -> bool {
+    /// Hits `target`, or any. Returns whether a file has changed.
+    pub(super) fn inject_file_fault(&mut self, member: usize, target: Option<Target>) -> bool {
         let has_notes = !self.is_sabotaged(Sabotage::NoNotes);
         let (this, rng) = (&mut self.members[member], &mut self.disk_rng);
         let Some(note) = this.file_faults.note else { return false };
@@ -107,29 +134,29 @@ impl<M: Machine> Cluster<M> {
             FileFault::Older => old,
         };
         let files = &mut this.epochs;
-        let what = match rng.below(10) {
-            0..=2 => this.disk.spoil_segment(how, &old_disk, rng),
-            3 | 4 => this.disk.spoil_snapshot(how, &old_disk, rng),
-            5 => {
+        let what = match target.unwrap_or_else(|| Target::draw(rng)) {
+            Target::Segment => this.disk.spoil_segment(how, &old_disk, rng),
+            Target::Snapshot => this.disk.spoil_snapshot(how, &old_disk, rng),
+            Target::AcceptedEpoch => {
                 files.accepted = spoil(files.accepted, old.accepted);
                 "acceptedEpoch".to_owned()
             }
-            6 => {
+            Target::CurrentEpoch => {
                 files.current = spoil(files.current, old.current);
                 "currentEpoch".to_owned()
             }
-            7 => {
+            Target::Note => {
                 let directory = rng.index(2);
                 files.notes[directory] = old.notes[directory].filter(|_| how == FileFault::Older);
                 "has-journal".to_owned()
             }
-            8 => {
+            Target::DataDir => {
                 this.disk.take_snapshots_of(old_disk);
                 (files.accepted, files.current, files.current_tmp) = (old.accepted, old.current, None);
                 files.notes[0] = old.notes[0].filter(|_| has_notes);
                 "dataDir, from a backup".to_owned()
             }
-            _ => {
+            Target::DataLogDir => {
                 this.disk.take_segments_of(old_disk);
                 files.notes[1] = old.notes[1].filter(|_| has_notes);
                 "dataLogDir, from a backup".to_owned()

@@ -11,7 +11,7 @@ use crate::client::ClientState;
 use crate::protocol::Op;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum LastingFault {
+pub(super) enum LastingFault {
     DiskHangs,
     DiskIsSlow,
     /// Another program takes all its room.
@@ -56,6 +56,11 @@ impl<M: Machine> Cluster<M> {
         self.run_until(self.now + 300_000)?;
         let involved = self.begin_transition()?;
         let failed = self.fail_minority(involved);
+        self.must_go_on_without(&failed)
+    }
+
+    /// The healthy voters must commit without a long gap.
+    pub(super) fn must_go_on_without(&mut self, failed: &[(usize, LastingFault)]) -> Result<(), String> {
         let ticks = u64::from(self.plan.sync_limit + 5);
         let end = self.now + ticks * self.plan.tick_ms as u64 * 1000 + 2 * self.plan.fail_over_us();
         let within_us = self.plan.fail_over_us() + NOTICE_US * (failed.len() as u64).saturating_sub(1);
@@ -128,16 +133,16 @@ impl<M: Machine> Cluster<M> {
                 continue;
             }
             let fault = *self.rng.pick(&LASTING_FAULTS);
-            self.note(|| format!("member {member} falls sick for good: {fault:?}"));
-            self.liveness.failed = all;
-            self.summary.lasting_faults += 1;
             self.inject_lasting_fault(member, fault);
             failed.push((member, fault));
         }
         failed
     }
 
-    fn inject_lasting_fault(&mut self, member: usize, fault: LastingFault) {
+    pub(super) fn inject_lasting_fault(&mut self, member: usize, fault: LastingFault) {
+        self.note(|| format!("member {member} falls sick for good: {fault:?}"));
+        self.liveness.failed |= 1 << member;
+        self.summary.lasting_faults += 1;
         let never = self.now + FOR_GOOD_US;
         self.expiry.fault_until(never);
         let (count, this) = (self.members.len(), &mut self.members[member]);

@@ -3,6 +3,7 @@
 //! 30, 39).
 
 use ringkeeper_wire::base::Epoch;
+use ringkeeper_wire::marks::mark;
 
 use super::history::epoch_of;
 use super::machine::Machine;
@@ -205,16 +206,22 @@ impl<M: Machine> Cluster<M> {
         self.plan.disk_delay_us = self.plan.disk_delay_us.max(BUSY_DISK_US);
         // All other delays are shorter than a write to the disk.
         (self.plan.net_delay_us, self.plan.peer_delay_us, self.plan.mail_lag_us) = (20, 20, 1);
-        let pause = self.plan.disk_delay_us / 8;
-        let begun = self.now;
         // A member that looks for a leader while epochs last only milliseconds never receives a quorum of votes for one
         // epoch.
-        let mut is_away = self.rng.chance(500) || self.plan.epoch_txns_max != u32::MAX;
+        let is_away = self.rng.chance(500) || self.plan.epoch_txns_max != u32::MAX;
         if is_away {
             self.kill(member);
         } else {
             self.members[member].faults.targeted = Some(TargetedFault { effects: 0, kind: FaultKind::Links });
         }
+        self.must_come_back(member, is_away, self.plan.disk_delay_us / 8)?;
+        self.plan = usual;
+        Ok(())
+    }
+
+    /// The member must serve again, while a client writes every `pause` microseconds.
+    pub(super) fn must_come_back(&mut self, member: usize, mut is_away: bool, pause: u64) -> Result<(), String> {
+        let begun = self.now;
         // The member is away for a second at most. The leader is known, so this takes no longer than to find a new
         // leader.
         let within_us = 1_000_000 + self.plan.fail_over_us();
@@ -223,7 +230,8 @@ impl<M: Machine> Cluster<M> {
             // (`claims.rs`).
             let sync_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1000;
             let is_taken = self.members[member].faults.impersonated_at.is_some_and(|at| at + sync_us > begun);
-            if self.now > begun + within_us + if is_taken { sync_us } else { 0 } {
+            let late_us = self.now.saturating_sub(begun + within_us);
+            if late_us > 0 && !(is_taken && late_us <= sync_us && mark("an impersonated member comes back late")) {
                 if self.serves(member) {
                     break; // The member lost its links between two epochs, and was back before its clients noticed.
                 }
@@ -237,12 +245,11 @@ impl<M: Machine> Cluster<M> {
             is_away |= !self.serves(member);
         }
         self.note(|| format!("member {member} is back among the others"));
-        self.plan = usual;
         Ok(())
     }
 
     /// Whether the member accepts clients, or leads an epoch that has begun: a leader may never accept any.
-    fn serves(&self, member: usize) -> bool {
+    pub(super) fn serves(&self, member: usize) -> bool {
         let last = self.history.reigns.values().next_back();
         let has_begun = last.is_some_and(|reign| reign.member == member && reign.established);
         let server = self.members[member].server.as_ref();

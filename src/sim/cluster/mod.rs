@@ -55,6 +55,9 @@ mod plan;
 mod quorum;
 mod recovery;
 mod restores;
+mod sabotages;
+#[cfg(test)]
+mod scenarios;
 mod serving;
 mod shards;
 mod shared_session;

@@ -23,6 +23,7 @@ const ASKS_PER_MILLE: u64 = 12;
 
 pub struct PastChecker {
     rng: Rng,
+    pub(super) asks_per_mille: u64,
     /// The folder `history` of each member. It outlives every fault of the disk, so its files get out of date.
     folders: BTreeMap<usize, RefCell<BTreeMap<String, Vec<u8>>>>,
     /// The oldest snapshot that each member was last told to spare, with its life and its journal then.
@@ -31,7 +32,12 @@ pub struct PastChecker {
 
 impl PastChecker {
     pub fn new(seed: u64) -> PastChecker {
-        PastChecker { rng: Rng::new(seed ^ 0x9a57), folders: BTreeMap::new(), spared: BTreeMap::new() }
+        PastChecker {
+            rng: Rng::new(seed ^ 0x9a57),
+            asks_per_mille: ASKS_PER_MILLE,
+            folders: BTreeMap::new(),
+            spared: BTreeMap::new(),
+        }
     }
 }
 
@@ -126,7 +132,7 @@ impl<M: Machine> Cluster<M> {
         committed::write(&files, reach);
         let is_model_behind =
             reach.through.0 > self.history.committed() && self.history.may_be_committed(reach.through.0);
-        if is_model_behind || !rng.chance(ASKS_PER_MILLE) {
+        if is_model_behind || !rng.chance(past.asks_per_mille) {
             return Ok(());
         }
         let mut source = Source::new(&files, reach, &bounds, now);

@@ -147,7 +147,7 @@ impl<M: Machine> Cluster<M> {
         let is_learner = side == 0 && self.network.wires.get(&id).is_some_and(|wire| wire.port == PeerPort::Quorum);
         let forgets = is_learner && self.is_sabotaged(Sabotage::ForgetsTouches) && self.history.reigns.len() > 1;
         let rewritten = forgets.then(|| packets::without_touches(bytes));
-        let bytes = rewritten.as_deref().unwrap_or(bytes);
+        let bytes = &*self.show_moves(rewritten.as_deref().unwrap_or(bytes));
         if M::SPEAKS_ZAB
             && let Some(wire) = self.network.wires.get_mut(&id).filter(|wire| wire.port == PeerPort::Quorum)
         {
@@ -171,7 +171,8 @@ impl<M: Machine> Cluster<M> {
             }
         }
         let (now, delay) = (self.now, self.plan.peer_delay_us);
-        for (at, wire, side, what) in self.network.send(id, side, bytes, now, delay, &mut self.peer_rng) {
+        let bytes = self.hide_moves(self.network.wires[&id].ends[1 - side].member, bytes);
+        for (at, wire, side, what) in self.network.send(id, side, &bytes, now, delay, &mut self.peer_rng) {
             self.schedule_at(at, WorldEvent::Wire { wire, side, what });
         }
         let under_way = self.network.wires.get(&id).map_or(0, |wire| wire.ends[1 - side].under_way);

@@ -19,6 +19,7 @@ use crate::rng::Rng;
 const DISK_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Clone, Debug)]
+#[cfg_attr(test, derive(Default))]
 pub struct Plan {
     /// Whether each member votes, by index.
     pub votes: Vec<bool>,
@@ -136,6 +137,8 @@ pub struct Plan {
     pub shares_byte: bool,
     /// The only fault is the death of leaders.
     pub(crate) only_elections: bool,
+    /// A scenario says what clients do.
+    pub(crate) is_scripted: bool,
 }
 
 /// The sizes of journal segments, one of which a run selects.
@@ -298,6 +301,7 @@ impl Plan {
             vote_again_ms: *rng.pick(&[2_000, 60_000]),
             shares_byte: rng.chance(200),
             only_elections: false,
+            is_scripted: false,
         }
     }
 

@@ -15,7 +15,7 @@ const STEP_MAX_US: u64 = 150_000;
 /// The last news from a member to its shards, and how long other members were silent towards it.
 pub struct Serving {
     /// The last zxid that each shard has got.
-    told: Vec<i64>,
+    pub(super) told: Vec<i64>,
     /// All clients are accepted.
     pub everybody: bool,
     /// How often a shard was given another history.

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use ringkeeper_machines::shard::{self, Shard};
 use ringkeeper_state::mail::{AnswerKind, Entry, ToReplica, ToShard};
 use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
+use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
 use super::machine::Machine;
@@ -233,7 +234,9 @@ impl<M: Machine> Cluster<M> {
                     let origin = Origin { shard: ShardId(link.checker.shard), conn };
                     standalone_expiry.on_granted(link.checker.session, origin, link.checker.timeout_ms, *now);
                     if let Some(client) = link.client.map(|number| &mut clients[number]) {
-                        client.handshakes_overlap |= client.session == link.checker.session && client.link != Some(*id);
+                        client.handshakes_overlap |= client.session == link.checker.session
+                            && client.link != Some(*id)
+                            && mark("an abandoned handshake is granted");
                     }
                 }
             }

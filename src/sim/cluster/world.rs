@@ -266,10 +266,18 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Injects the faults, then heals and checks liveness. `test` names the test that can repeat the run.
-    pub fn run(mut self, test: &'static str) -> Result<Summary, Violation> {
+    pub fn run(self, test: &'static str) -> Result<Summary, Violation> {
+        self.run_story(test, Self::simulate)
+    }
+
+    pub(super) fn run_story(
+        mut self,
+        test: &'static str,
+        story: impl FnOnce(&mut Self) -> Result<(), String>,
+    ) -> Result<Summary, Violation> {
         // A panic of a machine is a violation like any other, and is reported with its trace and seed. (Where panics
         // abort, there is only the seed that the test has printed.)
-        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.simulate()));
+        let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| story(&mut self)));
         let outcome = result.unwrap_or_else(|what| {
             let text = what.downcast_ref::<String>().map(String::as_str).or(what.downcast_ref::<&str>().copied());
             Err(format!("a machine panics: {}", text.unwrap_or("without a word")))

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use ringkeeper_wire::base::{Acl, AclList, Id, SessionId, WallMs, Zxid, open_acl};
+use ringkeeper_wire::marks::mark;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::format::{
@@ -145,8 +146,10 @@ impl<R: Read> Check<R> {
     /// Checks the rest, as [`check_named`] does.
     pub fn end_named(self, zxid: Zxid) -> Result<(), SnapshotError> {
         match self.end()?.zxid {
-            own if own == zxid => Ok(()),
-            other => Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") }),
+            other if other != zxid && mark("a snapshot has the name of another") => {
+                Err(SnapshotError::Bad { offset: 0, what: format!("it is the snapshot of {other}") })
+            }
+            _ => Ok(()),
         }
     }
 

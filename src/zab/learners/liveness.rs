@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::marks::mark;
 
 use super::{LearnerLink, Learners, LinkStage, MasterEffect};
 
@@ -146,7 +147,8 @@ impl Learners {
     /// The server of each link that may have clients. A learner that has lost its link may keep them into the next epoch.
     #[doc(hidden)]
     pub fn homes(&self) -> BTreeMap<LinkId, ServerId> {
-        self.ended.iter().map(|ended| (ended.link, ended.server)).chain(self.servers()).collect()
+        let ended = self.ended.iter().filter(|_| mark("an ended link is still a home"));
+        ended.map(|ended| (ended.link, ended.server)).chain(self.servers()).collect()
     }
 
     /// The links that have just ended, or whose learners may still be serving.

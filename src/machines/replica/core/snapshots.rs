@@ -9,6 +9,7 @@ use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
 use ringkeeper_wire::base::{Epoch, Instant, Now, SplitMix64, Zxid};
+use ringkeeper_wire::marks::mark;
 
 use super::Core;
 use super::space::Space;
@@ -283,8 +284,12 @@ impl Core {
         let written = self.journal.stats().bytes;
         let due = self.snapshots.is_asked_for || self.snapshots.is_due(written);
         // A snapshot that comes due while the last is still being written follows it, so that the replay at a start
-        // stays short. The empty tree of a damaged server is no history, and must not take the place of its files.
-        if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() || self.is_damaged() {
+        // stays short.
+        if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() {
+            return;
+        }
+        // The empty tree of a damaged server is no history, and must not take the place of its files.
+        if self.is_damaged() && mark("a damaged member takes no snapshot") {
             return;
         }
         self.snapshots.is_asked_for = false;
@@ -484,7 +489,12 @@ impl Core {
         self.purge_before(oldest, &[], out);
         if count == 1 && out.disk.len() == before {
             // Without a quorum nothing later is committed, and those between the needed one and the newest pile up.
-            let between = good.iter().rev().skip(1).copied().rfind(|zxid| *zxid > needed);
+            let between = good
+                .iter()
+                .rev()
+                .skip(1)
+                .copied()
+                .rfind(|zxid| *zxid > needed && mark("an uncommitted snapshot is purged"));
             self.snapshots.kept.retain(|kept| Some(kept.zxid) != between);
             out.disk.extend(between.map(DiskEffect::DeleteSnapshot));
         }

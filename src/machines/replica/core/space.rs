@@ -17,6 +17,7 @@ use std::sync::Arc;
 use ringkeeper_state::mail::HostFacts;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
+use ringkeeper_wire::marks::mark;
 
 use super::snapshots::PurgeStep;
 use super::{Core, HistoryState};
@@ -330,7 +331,7 @@ impl Core {
         let segment_bytes = self.journal.next_segment_bytes();
         // A journal that is held back for a snapshot would wait for good, unless somebody makes room.
         let is_down_to_reserve = measured.is_down_to_reserve(1, segment_bytes, snapshot_bytes);
-        if is_down_to_reserve {
+        if is_down_to_reserve && levels[JOURNAL] < Level::Short && mark("a journal at its reserve is short of room") {
             levels[JOURNAL] = Level::Short;
         }
         let has_failed = space.quotas.iter().any(|quota| quota.failed.is_some());
@@ -353,7 +354,8 @@ impl Core {
         let lacks_records = is_complete && !self.snapshots.is_closing();
         let space = &mut self.snapshots.space;
         // What was just freed may be all the room that a snapshot will get.
-        space.is_outdated |= is_fresh && is_down_to_reserve && space.order.is_some();
+        space.is_outdated |=
+            is_fresh && is_down_to_reserve && space.order.is_some() && mark("freed room waits for a measurement");
         let fits = measured.may_take(snapshot_bytes);
         space.snapshot_goes_first &= would_free && fits && !is_complete;
         let is_last_resort = is_spent && is_short[JOURNAL] && would_free && !space.keeps_files;

@@ -26,8 +26,6 @@ pub struct Barriers {
     newest: BTreeMap<ShardId, Xid>,
     /// An id for the failing writes, which no session has.
     nobody: Option<SessionId>,
-    /// A sabotage of the simulator.
-    pub asks_nobody: bool,
 }
 
 impl Barriers {
@@ -52,7 +50,6 @@ impl Barriers {
         let reply = AnswerKind::Reply { xid, error: None, body: Body::None };
         let request = |session, op: OpCode| Forwarded { session, cxid: xid, op: op.code(), body: Bytes::from(ROOT) };
         match role {
-            _ if self.asks_nobody => cx.core.answer_now(origin, reply, cx.out),
             Role::Leading(leader) if leader.is_established() => answer_when_confirmed(leader, origin, reply, cx),
             Role::Following(following) if following.has_lease => {
                 let confirms_syncs = following.are_moves_logged();

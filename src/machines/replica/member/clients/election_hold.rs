@@ -26,8 +26,6 @@ pub struct ElectionHold {
     doubts: BTreeMap<SessionId, Doubt>,
     /// The leader of the epoch that a planned one ends has logged no moves.
     has_missed_moves: bool,
-    /// A sabotage of the simulator.
-    pub ignores_moves: bool,
 }
 
 struct Wait {
@@ -48,7 +46,7 @@ pub enum Doubt {
 impl Default for ElectionHold {
     fn default() -> ElectionHold {
         let (hold_ms, doubts) = (limits::ELECTION_HOLD_MS, BTreeMap::new());
-        ElectionHold { hold_ms, wait: None, doubts, has_missed_moves: false, ignores_moves: false }
+        ElectionHold { hold_ms, wait: None, doubts, has_missed_moves: false }
     }
 }
 
@@ -108,7 +106,7 @@ impl ElectionHold {
     /// The leader has logged that the session has a new connection. Returns the old one, if this member has it.
     pub fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
         match core.sessions.owner(session) {
-            Some(Owner::Conn(origin)) if !self.ignores_moves => {
+            Some(Owner::Conn(origin)) => {
                 self.doubts.insert(session, Doubt::Moved);
                 return Some(origin);
             }

@@ -11,6 +11,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_wire::base::{Epoch, LinkId, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::card::Key;
 use ringkeeper_zab::{ElectionEffect, MeshEffect};
 
@@ -148,7 +149,10 @@ impl Member {
                     && following.leader() == voter
                     && !following.knows_epoch() =>
             {
-                if following.learner.is_dialling() && following.connection.has_missed_a_probe() {
+                if following.learner.is_dialling()
+                    && following.connection.has_missed_a_probe()
+                    && mark("an elected server votes and answers no probe")
+                {
                     self.voting.on_leader_silent(cx);
                 }
                 self.lose_leader("the server that was elected does not lead: it is in an election", cx);
@@ -319,7 +323,7 @@ impl Member {
             self.voting.pause_until(cx.now.mono.plus_ms(pause_ms));
             return self.leave_role("this server's disk does not take the new epoch", cx);
         }
-        if self.stalls.is_stalled() && leader.holds_up_next_view() {
+        if self.stalls.is_stalled() && leader.holds_up_next_view() && mark("a stalled leader holds up a new list") {
             return self.leave_role("this server's disk does not take the new list of servers", cx);
         }
         if !leader.is_established() || self.stalls.is_stalled() {
@@ -352,8 +356,8 @@ impl Member {
         // only a leader could tell of its commit. A cut that then fails is healed by the leader's snapshot.
         let committed = match (self.is_in_epoch(), core.snapshots.space.is_full()) {
             (true, _) => core.last_committed,
-            (false, true) => core.last_proposed,
-            (false, false) => core.last_committed.min(core.snapshots.newest_but_one()),
+            (false, true) if mark("a full member without a leader keeps one snapshot") => core.last_proposed,
+            (false, _) => core.last_committed.min(core.snapshots.newest_but_one()),
         };
         let is_unadopted = has_history && self.is_unadopted(core);
         let leeway = SpacePolicy {

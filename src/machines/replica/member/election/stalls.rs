@@ -1,6 +1,7 @@
 //! Whether this member's own disk answers. A stalled one must not hold up the others, nor be counted on by an operator.
 
 use ringkeeper_wire::base::Instant;
+use ringkeeper_wire::marks::mark;
 
 use super::epochs::EpochFiles;
 use crate::replica::EnsembleSettings;
@@ -79,12 +80,18 @@ impl DiskStalls {
     pub fn give_up_term(&mut self, settings: &EnsembleSettings) -> Option<u64> {
         let is_needed = !settings.view.has_quorum_of(|id| id != settings.me);
         // It has to know before `initLimit` ends the term, or the others would elect it again and again.
-        let timeout_ms = STALL_MS.min(settings.init_ms() * 2 / 3) << self.terms.min(16);
-        if is_needed || self.files_ms <= timeout_ms {
+        let has_waited = |ms: u64| self.files_ms > ms << self.terms.min(16);
+        let is_late = has_waited(STALL_MS)
+            || has_waited(settings.init_ms() * 2 / 3) && mark("a slow leader gives up before initLimit");
+        if is_needed || !is_late {
             return None;
         }
         self.terms += 1;
         let dialled_ms = u64::from(TRIES_MAX) * settings.timeouts.leader_connect_delay_ms;
-        Some(dialled_ms.min(settings.dial_ms()) + STAND_BACK_MS)
+        let pause_ms = dialled_ms.min(settings.dial_ms()) + STAND_BACK_MS;
+        // Each other voter of a minority may be elected next, and fail in the same way.
+        let others = (settings.view.voters().count() as u64).saturating_sub(3) / 2;
+        let waits_longer = others > 0 && mark("a slow server waits for a whole minority");
+        Some(pause_ms + if waits_longer { others * (STALL_MS + pause_ms) } else { 0 })
     }
 }

@@ -13,6 +13,7 @@ use ringkeeper_state::mail::metrics::Basic;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Election, LinkIds, Mesh, View, Views};
 
 use super::credentials::Credentials;
@@ -163,7 +164,9 @@ impl Voting {
     /// receive.
     pub fn on_leader_silent(&mut self, cx: &mut Context<'_>) {
         let leader = self.leader();
-        cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
+        if mark("a silent leader is dialled anew") {
+            cx.steps.mesh(|out| self.mesh.dial_anew(leader, cx.now.mono, &mut self.link_ids, out));
+        }
         self.election.note_silent_leader();
     }
 

@@ -14,6 +14,7 @@ use ringkeeper_state::mail::metrics::Basic;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::TOUCH_BYTES;
 use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
 use super::dialling::{LeaderConnection, PROBE_EVERY_MS, Probe};
@@ -110,7 +111,7 @@ impl Following {
         let is_mixed = has_met_apache && !self.learner.is_dialling();
         let timeout_ms = if is_mixed { settings.sync_ms() } else { PROBE_EVERY_MS };
         // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
-        let is_pinged = !is_mixed && self.learner.awaits_up_to_date();
+        let is_pinged = !is_mixed && self.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE");
         if self.is_live || self.learner.silent_ms(now) < timeout_ms && !is_pinged {
             self.connection.on_leader_alive();
             return Probe::Wait;

@@ -1,0 +1,65 @@
+//! Sabotages that make a replica seem to have a bug. The driver falsifies its input or answers in its place, so the
+//! server's own code has no switch for them.
+
+use std::borrow::Cow;
+
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, ToReplica, ToShard};
+use ringkeeper_wire::base::{ErrorCode, Origin, Zxid};
+
+use super::Sabotage;
+use super::machine::Machine;
+use super::world::Cluster;
+use crate::client_checker::ConnPhase;
+
+/// The error that stands in for a hidden move.
+const HIDDEN: ErrorCode = ErrorCode::NotReadOnly;
+
+impl<M: Machine> Cluster<M> {
+    /// [`Sabotage::ReadsWithoutQuorum`]. Returns whether the mail was a read barrier, and is answered.
+    pub(super) fn answer_barrier_at_once(&mut self, member: usize, mail: &ToReplica) -> bool {
+        let (ToReplica::Submit(submit), Some(server)) = (mail, &self.members[member].server) else { return false };
+        if !self.is_sabotaged(Sabotage::ReadsWithoutQuorum) || submit.origin != Origin::barrier(submit.origin.shard) {
+            return false;
+        }
+        let (shard, kind) =
+            (usize::from(submit.origin.shard.0), AnswerKind::Reply { xid: submit.xid, error: None, body: Body::None });
+        let answer = Some(Answer { to: submit.origin, kind });
+        let entry = Entry { zxid: Zxid(server.serving.told[shard]), changes: Default::default(), answer };
+        self.mail_shard(member, shard, ToShard::Batch([entry].into()));
+        true
+    }
+
+    /// [`Sabotage::IgnoresMoves`]: these bytes for a member do not tell that the sessions of its connections have moved.
+    pub(super) fn hide_moves<'a>(&self, member: usize, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        self.replace_moves(bytes, ErrorCode::SessionMoved, HIDDEN, |session| {
+            let mut links = self.connections.values().filter(|it| it.member == member).map(|it| &it.link);
+            links.any(|it| it.at_server && it.checker.phase == ConnPhase::Live && it.checker.session == session)
+        })
+    }
+
+    /// Undoes [`Cluster::hide_moves`] in what a member logs or sends, for the checks.
+    pub(super) fn show_moves<'a>(&self, bytes: &'a [u8]) -> Cow<'a, [u8]> {
+        self.replace_moves(bytes, HIDDEN, ErrorCode::SessionMoved, |_| true)
+    }
+
+    /// A move has the session, the xid -1, zxid and time, the type -1, and the error.
+    fn replace_moves<'a>(
+        &self,
+        bytes: &'a [u8],
+        old: ErrorCode,
+        new: ErrorCode,
+        of: impl Fn(i64) -> bool,
+    ) -> Cow<'a, [u8]> {
+        let mut replaced = Cow::Borrowed(bytes);
+        if self.is_sabotaged(Sabotage::IgnoresMoves) {
+            for (at, txn) in bytes.windows(36).enumerate() {
+                let is_move =
+                    txn[8..12] == [0xff; 4] && txn[28..32] == [0xff; 4] && txn[32..] == old.code().to_be_bytes();
+                if is_move && txn.first_chunk().is_some_and(|session| of(i64::from_be_bytes(*session))) {
+                    replaced.to_mut()[at + 32..at + 36].copy_from_slice(&new.code().to_be_bytes());
+                }
+            }
+        }
+        replaced
+    }
+}

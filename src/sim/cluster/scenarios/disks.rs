@@ -1,0 +1,118 @@
+//! Full and damaged disks.
+
+use super::script::set;
+use super::*;
+use crate::cluster::file_faults::Target;
+use crate::protocol::Op;
+
+#[test]
+fn a_journal_waits_at_the_reserve_of_a_disk_that_has_room_beside_it() {
+    let plan = Plan { disk_bytes: Some(1 << 20), ..calm() };
+    scenario(&plan, "a journal at its reserve is short of room", Invariant(39), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        // Each value needs a segment far longer than the usual ones, by which the room is judged.
+        for _ in 0..6 {
+            s.request(Op::Multi(vec![set(&vec![7; 250_000]), set(b"the tree stays small")]))?;
+            s.wait(1_000)?;
+        }
+        s.must_agree()
+    });
+}
+
+#[test]
+fn snapshots_of_transactions_without_a_quorum_take_the_last_inodes() {
+    let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(10), ..calm() };
+    scenario(&plan, "an uncommitted snapshot is purged", Invariant(39), |s| {
+        let [leader, first, second] = s.roles();
+        s.connect_to(leader)?;
+        s.stall_disk(first, 8_000);
+        s.stall_disk(second, 8_000);
+        for _ in 0..20 {
+            s.submit(set(b"not committed yet"));
+            s.wait(50)?;
+            s.ask_for_snapshot(leader)?;
+            s.wait(200)?;
+        }
+        s.write(b"the followers are back")
+    });
+}
+
+#[test]
+fn a_snapshot_lies_under_the_name_of_a_later_one() {
+    scenario(&Plan { retain_count: 1, ..calm() }, "a snapshot has the name of another", Invariant(35), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        let older = s.snapshot(follower)?;
+        (0..30).try_for_each(|_| s.write(b"several segments"))?;
+        let newer = s.snapshot(follower)?;
+        s.members[follower].disk.copy_snapshot(older, newer);
+        // The purge must not rely on the newer one.
+        s.wait(2_000)?;
+        (0..30).try_for_each(|_| s.write(b"a new segment syncs the directory"))?;
+        s.restart(follower)?;
+        s.must_agree()
+    });
+}
+
+#[test]
+fn a_snapshot_comes_due_on_a_damaged_member() {
+    scenario(&calm(), "a damaged member takes no snapshot", Invariant(35), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        for value in ["first", "second", "third"] {
+            s.write(value.as_bytes())?;
+            s.wait(50)?;
+        }
+        s.stop(follower);
+        s.damage_record(follower, b"first");
+        s.isolate(follower);
+        s.boot(follower)?;
+        let written = s.summary.snapshots;
+        s.ask_for_snapshot(follower)?;
+        s.wait(1_000)?;
+        if s.summary.snapshots > written {
+            return Err("an empty tree takes the place of the damaged files (invariant 35)".into());
+        }
+        s.heal();
+        s.must_agree()
+    });
+}
+
+/// The simulator must not take records away whose loss nothing can show.
+#[test]
+fn power_fails_again_before_a_start_has_noted_what_it_found() {
+    scenario(&calm(), "a start finds records that no note names", Invariant(33), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(200)?;
+        s.back_up(follower);
+        s.submit(set(b"lands with the crash"));
+        s.until("the follower writes", |s| s.members[follower].logged > s.members[follower].durable)?;
+        s.members[follower].disk.land();
+        s.restart(follower)?;
+        s.stop(follower);
+        s.inject_file_fault(follower, Some(Target::DataLogDir));
+        s.boot(follower)?;
+        s.must_agree()
+    });
+}
+
+#[test]
+fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
+    let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(10), ..calm() };
+    scenario(&plan, "a full member without a leader keeps one snapshot", Invariant(39), |s| {
+        for _ in 0..3 {
+            let [leader] = s.roles();
+            s.connect_to(leader)?;
+            for _ in 0..30 {
+                s.submit(set(&[7; 20_000]));
+                s.wait(1)?;
+            }
+            // All members give their roles up, so none learns of another commit.
+            s.wait(3_000)?;
+            s.settle()?;
+        }
+        s.must_agree()
+    });
+}

@@ -1,0 +1,103 @@
+//! A minority that fails in the middle of an election, a hand-over or a reconfiguration.
+
+use super::script::FOR_GOOD;
+use super::*;
+use crate::cluster::lasting_faults::LastingFault;
+use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
+use crate::protocol::Op;
+
+/// The member sends, and receives nothing.
+const DEAF: LastingFault = LastingFault::Cut(false, true);
+
+#[test]
+fn a_candidate_sends_and_receives_nothing() {
+    scenario(&Plan { foreign_count: 3, ..calm() }, "a silent leader is dialled anew", Invariant(40), |s| {
+        s.let_lead(0)?;
+        let epoch = s.epoch();
+        s.restart(0)?;
+        s.wait(100)?;
+        // All have voted for member 2, and wait for a better vote. Member 2 can still send over its old connections.
+        s.inject_lasting_fault(2, DEAF);
+        s.wait(2_000)?;
+        if s.epoch() == epoch {
+            return Err("the deaf member is elected a second time (invariant 40)".into());
+        }
+        s.must_go_on_without(&[(2, DEAF)])
+    });
+}
+
+#[test]
+fn a_leader_stops_receiving_before_up_to_date() {
+    let plan = Plan { votes: vec![true; 4], epoch_file_us: 60_000, ..calm() };
+    scenario(&plan, "a leader is probed before UPTODATE", Invariant(40), |s| {
+        let ([_, successor, first, second], epoch) = (s.roles(), s.epoch());
+        s.hand_over_to(successor)?;
+        s.until("the successor sends its history", |s| s.epoch() > epoch)?;
+        // Only one acknowledgement arrives. The leader pings its sender, whom the other two need for a quorum.
+        s.cut(first, successor);
+        s.cut(second, successor);
+        s.wait(200)?;
+        s.must_survive(successor, DEAF)
+    });
+}
+
+#[test]
+fn the_disk_of_a_successor_is_slower_than_a_short_init_limit() {
+    let plan = Plan { tick_ms: 100, init_limit: 5, ..calm() };
+    scenario(&plan, "a slow leader gives up before initLimit", Invariant(40), |s| {
+        // Member 2 wins every election that it takes part in.
+        s.let_lead(0)?;
+        s.slow_down_disk(2, 600);
+        s.hand_over_to(2)?;
+        s.must_go_on_without(&[(2, LastingFault::DiskIsSlow)])
+    });
+}
+
+#[test]
+fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
+    let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..calm() };
+    scenario(&plan, "a stalled leader holds up a new list", Invariant(40), |s| {
+        let [leader, follower, _, observer] = s.roles();
+        s.connect_to(follower)?;
+        s.wait(100)?;
+        s.stall_disk(leader, FOR_GOOD);
+        // Three of the four must log the list, and an observer acknowledges nothing.
+        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
+        s.submit(Op::Reconfig { joining, leaving: String::new(), members: None, version: -1 });
+        s.must_survive(leader, LastingFault::DiskHangs)
+    });
+}
+
+/// The check must allow for the time in which the leader waits for the hostile peer.
+#[test]
+fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
+    let plan = Plan { votes: vec![true, true, true, false], ..calm() };
+    scenario(&plan, "an impersonated member comes back late", Invariant(40), |s| {
+        let [leader, _, _, observer] = s.roles();
+        s.connect_to(leader)?;
+        s.stop(observer);
+        s.wait(1_000)?;
+        s.impersonate(observer)?;
+        s.boot(observer)?;
+        s.must_come_back(observer, true, 100_000)
+    });
+}
+
+#[test]
+fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
+    for fault in [LastingFault::DiskHangs, LastingFault::DiskIsFull] {
+        scenario(
+            &Plan { votes: vec![true; 5], ..calm() },
+            "a slow server waits for a whole minority",
+            Invariant(40),
+            |s| {
+                s.let_lead(0)?;
+                s.slow_down_disk(4, 1_500);
+                s.inject_lasting_fault(3, fault);
+                // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
+                s.restart(0)?;
+                s.must_go_on_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
+            },
+        );
+    }
+}

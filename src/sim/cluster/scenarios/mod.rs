@@ -1,0 +1,79 @@
+//! Scenarios: the stories of rare faults, as scripts that run with all checks on. `script.rs` has their steps.
+//!
+//! A scenario names the marked branch that mends its fault (`ringkeeper_wire::marks`). With that branch the story must
+//! reach the mark and break nothing. Without the branch it must break the named invariant. A scenario draws no plan
+//! and no workload: the seed decides only how long messages and disks take.
+
+mod disks;
+mod elections;
+mod history;
+mod script;
+mod sessions;
+
+use ringkeeper_wire::marks;
+
+use self::script::{Script, Step};
+use super::plan::Plan;
+use crate::run::{Invariant, Options, Violation};
+
+const SEEDS: std::ops::RangeInclusive<u64> = 1..=5;
+
+/// Three voters with ZooKeeper's usual settings, and no fault.
+fn calm() -> Plan {
+    Plan {
+        is_scripted: true,
+        votes: vec![true; 3],
+        shard_count: 1,
+        client_count: 2,
+        tick_ms: 2_000,
+        init_limit: 10,
+        sync_limit: 5,
+        reap_interval_ms: 60_000,
+        snap_count: 100_000,
+        retain_count: 3,
+        mail_lag_us: 20,
+        net_delay_us: 200,
+        peer_delay_us: 200,
+        disk_delay_us: 300,
+        wire_bytes_max: 16 << 20,
+        leader_serves: true,
+        commit_log_count: 500,
+        log_sync: true,
+        observers_log: true,
+        epoch_txns_max: u32::MAX,
+        segment_bytes: 32 << 10,
+        fault_interval_us: 800_000,
+        record_bytes_max: 2 << 20,
+        is_numbered: true,
+        backs_off: true,
+        vote_again_ms: 60_000,
+        ..Plan::default()
+    }
+}
+
+/// Starts the members, and plays the story.
+fn play(seed: u64, plan: &Plan, story: &impl Fn(&mut Script) -> Step) -> Option<Violation> {
+    let world = Script::new(Options { seed, sabotage: None, trace: true }, |_| plan.clone());
+    world.run_story("none", |s| s.start_all().and_then(|()| story(s))).err()
+}
+
+#[track_caller]
+fn must_hold(violation: Option<Violation>) {
+    if let Some(Violation { seed, what, trace, .. }) = violation {
+        panic!("{}\nseed {seed}: {what}", trace.join("\n"));
+    }
+}
+
+#[track_caller]
+fn scenario(plan: &Plan, mark: &'static str, otherwise: Invariant, story: impl Fn(&mut Script) -> Step) {
+    for seed in SEEDS {
+        let (violation, reached) = marks::record(None, || play(seed, plan, &story));
+        must_hold(violation);
+        assert!(reached.contains(mark), "seed {seed}: the story does not reach its mark, only {reached:?}");
+        assert!(!reached.contains("the workload is drawn"), "the story depends on the workload");
+        let (Some(violation), _) = marks::record(Some(mark), || play(seed, plan, &story)) else {
+            panic!("seed {seed}: the story breaks nothing without its branch");
+        };
+        assert!(violation.invariants().contains(&otherwise), "seed {seed}: without its branch: {}", violation.what);
+    }
+}

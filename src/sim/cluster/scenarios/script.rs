@@ -1,0 +1,249 @@
+//! The steps of a scenario. Members and clients are named by their indexes, and times are in milliseconds.
+
+use ringkeeper_machines::replica::{PeerNews, PeerPort, Replica};
+use ringkeeper_wire::base::{Acl, Epoch, ServerId, Zxid};
+use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::marks;
+
+use crate::client::ClientState;
+use crate::cluster::lasting_faults::{FOR_GOOD_US, LastingFault};
+use crate::cluster::member::Stop;
+use crate::cluster::network::OnWire;
+use crate::cluster::world::{Cluster, WorldEvent};
+use crate::disk::Flip;
+use crate::protocol::Op;
+
+pub type Script = Cluster<Replica>;
+pub type Step<T = ()> = Result<T, String>;
+
+/// The story's client. The other one writes for the checks of progress.
+pub const CLIENT: usize = 1;
+
+pub const FOR_GOOD: u64 = FOR_GOOD_US / 1000;
+
+pub fn set(value: &[u8]) -> Op {
+    Op::SetData { path: "/".into(), data: Some(value.into()), version: -1 }
+}
+
+pub fn create(path: &str, acl: &[Acl]) -> Op {
+    Op::Create { code: 1, path: path.into(), data: None, acl: Some(acl.into()), flags: 0, ttl: 0 }
+}
+
+// Time.
+impl Script {
+    pub(super) fn wait(&mut self, ms: u64) -> Step {
+        self.run_until(self.now + ms * 1000)
+    }
+
+    /// Stops directly behind the event that makes the condition true.
+    pub(super) fn until(&mut self, what: &str, is_so: impl Fn(&Script) -> bool) -> Step {
+        let end = self.now + self.plan.election_us();
+        while !is_so(self) {
+            let next = self.queue.keys().next().map(|(at, _)| *at).filter(|at| *at < end);
+            self.run_until(next.ok_or_else(|| format!("it never happens that {what}"))? + 1)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn until_mark(&mut self, mark: &str) -> Step {
+        self.until(mark, |_| marks::is_reached(mark))
+    }
+
+    /// Waits until all running members serve, and have leases.
+    pub(super) fn settle(&mut self) -> Step {
+        self.until("all members serve (invariant 39)", |s| {
+            s.members.iter().all(|it| it.server.is_none() || s.serves(it.id))
+        })?;
+        self.wait(200)
+    }
+}
+
+// Members.
+impl Script {
+    pub(super) fn start_all(&mut self) -> Step {
+        // No fault is drawn in the liveness phase.
+        (self.liveness.began, self.liveness.reconfigures) = (Some(self.now), true);
+        self.past.asks_per_mille = 0;
+        (0..self.members.len()).try_for_each(|member| self.boot(member))?;
+        self.settle()
+    }
+
+    pub(super) fn epoch(&self) -> Epoch {
+        self.history.reigns.keys().next_back().copied().unwrap_or_default()
+    }
+
+    /// The leader, and then other members, those first that would win an election.
+    pub(super) fn roles<const N: usize>(&self) -> [usize; N] {
+        let leader = self.history.reigns[&self.epoch()].member;
+        let mut members = Vec::from_iter((0..self.members.len()).rev());
+        members.sort_by_key(|member| (*member != leader, !self.members[*member].votes));
+        std::array::from_fn(|at| members[at])
+    }
+
+    pub(super) fn stop(&mut self, member: usize) {
+        self.stop_member(member, Stop::Kill);
+    }
+
+    pub(super) fn restart(&mut self, member: usize) -> Step {
+        self.stop(member);
+        self.boot(member)
+    }
+
+    pub(super) fn pause_for(&mut self, member: usize, ms: u64) {
+        let until = self.now + ms * 1000;
+        self.members[member].server.iter_mut().for_each(|server| server.stopped_until.fill(until));
+        self.expiry.fault_until(until);
+    }
+
+    pub(super) fn hand_over_to(&mut self, successor: usize) -> Step {
+        let [leader] = self.roles();
+        self.hand_over(leader, Some(ServerId(successor as i64 + 1)))?.map(drop)
+    }
+
+    pub(super) fn let_lead(&mut self, member: usize) -> Step {
+        if self.roles() != [member] {
+            self.hand_over_to(member)?;
+        }
+        self.wait(500)
+    }
+
+    /// The member fails for good, and the others must go on committing.
+    pub(super) fn must_survive(&mut self, member: usize, fault: LastingFault) -> Step {
+        self.inject_lasting_fault(member, fault);
+        self.must_go_on_without(&[(member, fault)])
+    }
+
+    /// Asks each member's history many questions.
+    pub(super) fn question_the_past(&mut self) -> Step {
+        self.past.asks_per_mille = 1000;
+        self.wait(10_000)
+    }
+}
+
+// The network.
+impl Script {
+    /// Holds back all bytes in this direction.
+    pub(super) fn cut(&mut self, from: usize, to: usize) {
+        self.network.blocked.insert((from, to));
+    }
+
+    pub(super) fn isolate(&mut self, member: usize) {
+        for other in (0..self.members.len()).filter(|other| *other != member) {
+            self.cut(member, other);
+            self.cut(other, member);
+        }
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.unblock(&Vec::from_iter(self.network.blocked.clone()));
+    }
+
+    /// `member` sees its quorum link to `other` end.
+    pub(super) fn reset_link(&mut self, member: usize, other: usize) -> Step {
+        for (wire, side) in self.network.of_member(member) {
+            let found = &self.network.wires[&wire];
+            if found.port == PeerPort::Quorum && found.ends[1 - side].member == other {
+                self.schedule_in(0, WorldEvent::Wire { wire, side, what: OnWire::Reset });
+            }
+        }
+        self.run_until(self.now + 1)
+    }
+
+    /// A hostile peer on an observer's machine asks the leader for a history in that observer's name, and then is silent.
+    pub(super) fn impersonate(&mut self, member: usize) -> Step {
+        let ([leader], link) = (self.roles(), self.network.take_call());
+        let from = ([127, 0, 1, member as u8 + 1], 999).into();
+        let info =
+            LearnerInfo { server: ServerId(member as i64 + 1), protocol_version: PROTOCOL_VERSION, config_version: 0 };
+        let info = Packet::with(PacketKind::ObserverInfo, Zxid::ZERO, info.encode()).to_bytes();
+        let ack = Packet::with(PacketKind::AckEpoch, Zxid::ZERO, AckEpoch { current_epoch: -1 }.encode()).to_bytes();
+        self.members[member].faults.impersonated_at = Some(self.now);
+        self.peer_turn(leader, PeerNews::Accepted { link, port: PeerPort::Quorum, from })?;
+        [info, ack].iter().try_for_each(|bytes| self.peer_turn(leader, PeerNews::Bytes { link, bytes }))
+    }
+}
+
+// Disks.
+impl Script {
+    pub(super) fn stall_disk(&mut self, member: usize, ms: u64) {
+        self.members[member].faults.stalled_until = self.now + ms * 1000;
+        self.expiry.fault_until(self.now + ms * 1000);
+    }
+
+    /// Each request to the disk takes so much longer, for good.
+    pub(super) fn slow_down_disk(&mut self, member: usize, ms: u64) {
+        self.inject_lasting_fault(member, LastingFault::DiskIsSlow);
+        self.members[member].faults.slow_us = ms * 1000;
+    }
+
+    pub(super) fn ask_for_snapshot(&mut self, member: usize) -> Step {
+        self.replica_turn(member, |replica, now, out| {
+            drop(replica.take_snapshot());
+            replica.on_turn_end(now, out);
+        })
+    }
+
+    /// Returns when the snapshot has its name.
+    pub(super) fn snapshot(&mut self, member: usize) -> Step<Zxid> {
+        self.wait(50)?;
+        let zxid = Zxid(self.members[member].logged);
+        self.ask_for_snapshot(member)?;
+        self.until("the snapshot is written", |s| s.members[member].disk.snapshot(zxid).is_some())?;
+        Ok(zxid)
+    }
+
+    /// Changes a bit in the journal record that has this value.
+    pub(super) fn damage_record(&mut self, member: usize, value: &[u8]) {
+        let this = &mut self.members[member];
+        let flip = this.disk.segment_ids().into_iter().find_map(|id| {
+            let offset = this.disk.segment(id)?.windows(value.len()).position(|bytes| bytes == value)?;
+            Some(Flip::Segment { segment: id.0, offset, mask: 1 })
+        });
+        this.disk.toggle(flip.expect("the value is in the journal"));
+        (this.lost, this.flip) = (true, flip);
+    }
+}
+
+// The client.
+impl Script {
+    /// Gives the connection up, and the server does not notice.
+    pub(super) fn abandon_connection(&mut self) {
+        if let Some(connection) = self.clients[CLIENT].link.and_then(|id| self.connections.get_mut(&id)) {
+            connection.link.severed = true;
+        }
+        self.leave(CLIENT);
+    }
+
+    /// Sends a handshake, with the client's session if it has one.
+    pub(super) fn call(&mut self, member: usize, timeout_ms: i32) -> Step {
+        self.abandon_connection();
+        self.dial_member(CLIENT, member, timeout_ms)
+    }
+
+    pub(super) fn connect_for(&mut self, member: usize, timeout_ms: i32) -> Step {
+        self.call(member, timeout_ms)?;
+        self.until("the client has its session (invariant 39)", |s| s.clients[CLIENT].state == ClientState::Up)
+    }
+
+    /// Connects with the longest timeout.
+    pub(super) fn connect_to(&mut self, member: usize) -> Step {
+        self.connect_for(member, 20 * self.plan.tick_ms)
+    }
+
+    /// Sends a request, and does not wait.
+    pub(super) fn submit(&mut self, op: Op) {
+        self.ask(CLIENT, vec![op]);
+    }
+
+    /// Sends a request, which must be answered on the same connection.
+    pub(super) fn request(&mut self, op: Op) -> Step {
+        self.submit(op);
+        self.until("the request is answered (invariant 39)", |s| {
+            s.clients[CLIENT].state == ClientState::Up && s.clients[CLIENT].asked.is_empty()
+        })
+    }
+
+    pub(super) fn write(&mut self, value: &[u8]) -> Step {
+        self.request(set(value))
+    }
+}

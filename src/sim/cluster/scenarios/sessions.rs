@@ -1,0 +1,115 @@
+//! Sessions that move, end, or wait for a new epoch.
+
+use super::script::{CLIENT, set};
+use super::*;
+use crate::cluster::member::Stop;
+use crate::protocol::Op;
+
+#[test]
+fn a_client_sends_nothing_but_a_login() {
+    scenario(&calm(), "a login touches the session", Invariant(49), |s| {
+        let [_, follower] = s.roles();
+        s.connect_for(follower, 20_000)?;
+        s.wait(12_000)?;
+        // The answer makes the client believe in its session for two thirds of the timeout more.
+        s.request(Op::Auth { scheme: "ip", credential: b"" })?;
+        s.wait(25_000)
+    });
+}
+
+/// A follower loses its link and holds its client, while `change` begins the next epoch.
+fn a_follower_misses_the_announcement(plan: &Plan, change: impl Fn(&mut Script) -> Step) {
+    scenario(plan, "an ended link is still a home", Invariant(15), |s| {
+        let ([leader, _, follower], epoch) = (s.roles(), s.epoch());
+        s.connect_to(follower)?;
+        s.wait(200)?;
+        s.reset_link(leader, follower)?;
+        s.reset_link(follower, leader)?;
+        s.pause_for(follower, 500);
+        change(s)?;
+        s.until("the next epoch begins", |s| s.epoch() > epoch)?;
+        s.write(b"the session has not moved")
+    });
+}
+
+#[test]
+fn a_follower_without_a_link_holds_its_clients_through_a_hand_over() {
+    a_follower_misses_the_announcement(&calm(), |s| {
+        let [_, successor] = s.roles();
+        s.hand_over_to(successor)
+    });
+}
+
+#[test]
+fn a_follower_without_a_link_holds_its_clients_through_a_planned_epoch() {
+    a_follower_misses_the_announcement(&Plan { epoch_txns_max: 20, ..calm() }, |s| {
+        let [leader] = s.roles();
+        s.dial_member(0, leader, 40_000)?;
+        s.wait(50)?;
+        s.ask(0, vec![set(b"uses the epoch up"); 20]);
+        Ok(())
+    });
+}
+
+/// The check must expect the leader's refusal.
+#[test]
+fn the_operator_ends_a_session_that_has_just_ended() {
+    scenario(&calm(), "the operator comes too late", Invariant(20), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(100)?;
+        s.cut(follower, leader);
+        s.end_session_of(CLIENT, follower)?;
+        s.submit(Op::CloseSession);
+        s.wait(100)?;
+        s.heal();
+        s.must_agree()?;
+        s.until_mark("the operator comes too late")
+    });
+}
+
+/// The check must judge each leader by the timeout that it can know.
+#[test]
+fn the_next_leader_grants_a_longer_timeout_than_one_that_is_cut_off_knows() {
+    scenario(
+        &Plan { tick_ms: 200, sync_limit: 20, ..calm() },
+        "a leader knows only the shorter timeout",
+        Invariant(19),
+        |s| {
+            let ([leader, first, second], epoch) = (s.roles(), s.epoch());
+
+            s.connect_for(leader, 800)?;
+            s.request(Op::Ping)?;
+            s.cut(first, leader);
+            s.cut(second, leader);
+            s.reset_link(first, leader)?;
+            s.reset_link(second, leader)?;
+            s.isolate(leader);
+            s.until("the others have a leader", |s| s.epoch() > epoch && s.serves(first))?;
+            s.wait(50)?;
+            s.connect_for(first, 4_000)?;
+            s.wait(3_000)
+        },
+    );
+}
+
+/// The check must not demand that the last connection survives an election.
+#[test]
+fn a_handshake_is_granted_after_two_later_ones() {
+    scenario(&calm(), "an abandoned handshake is granted", Invariant(57), |s| {
+        let [leader, home, slow] = s.roles();
+        s.connect_to(home)?;
+        s.wait(50)?;
+        s.pause_for(slow, 300);
+        s.call(slow, 40_000)?;
+        s.wait(50)?;
+        s.connect_to(home)?;
+        // While the third handshake waits, its member logs two moves, and cannot tell which is the last.
+        s.cut(home, leader);
+        s.call(home, 40_000)?;
+        s.until_mark("an abandoned handshake is granted")?;
+        s.heal();
+        s.wait(1_000)?;
+        s.lose_leader(Stop::Kill)
+    });
+}

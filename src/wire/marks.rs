@@ -1,0 +1,47 @@
+//! Coverage marks on rare branches. A mark is the last part of its branch's condition.
+//!
+//! In a release every mark is the constant `true`. With the feature `testing`, a thread records the marks that it
+//! reaches, and can switch one branch off: a scenario thereby shows that it fails without that branch.
+
+/// Whether the branch of this name is taken.
+#[cfg(not(feature = "testing"))]
+#[inline(always)]
+#[must_use]
+pub const fn mark(_name: &'static str) -> bool {
+    true
+}
+
+#[cfg(feature = "testing")]
+pub use recorded::{is_reached, mark, record};
+
+#[cfg(feature = "testing")]
+mod recorded {
+    use std::cell::{Cell, RefCell};
+    use std::collections::BTreeSet;
+
+    thread_local! {
+        static REACHED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
+        static OFF: Cell<Option<&'static str>> = const { Cell::new(None) };
+    }
+
+    /// Whether the branch of this name is taken.
+    #[cold]
+    #[must_use]
+    pub fn mark(name: &'static str) -> bool {
+        REACHED.with_borrow_mut(|reached| reached.insert(name));
+        OFF.get() != Some(name)
+    }
+
+    pub fn is_reached(name: &str) -> bool {
+        REACHED.with_borrow(|reached| reached.contains(name))
+    }
+
+    /// Calls `run` without the branch `off`. Returns its result, and the marks that it has reached.
+    pub fn record<T>(off: Option<&'static str>, run: impl FnOnce() -> T) -> (T, BTreeSet<&'static str>) {
+        REACHED.take();
+        OFF.set(off);
+        let result = run();
+        OFF.set(None);
+        (result, REACHED.take())
+    }
+}
