@@ -4,33 +4,19 @@ mod support;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use support::{OPEN, Server, TIMEOUT, free_port, scratch};
+use support::{OPEN, Server, TIMEOUT, scratch};
 
 /// Each is a warning at the start: more than the pipe and the queue hold.
 const UNKNOWN_KEYS: usize = 800;
 
-/// The server, and its admin port.
-fn unread(name: &str) -> (Server, u16) {
-    let (directory, port, admin) = (scratch(name), free_port(), free_port());
+fn unread(name: &str) -> Server {
     // A warning names the file, so its lines are long.
-    let deep = (0..8).fold(directory.clone(), |folder, _| folder.join("d".repeat(250)));
+    let deep = (0..8).fold(scratch(name), |folder, _| folder.join("d".repeat(250)));
     std::fs::create_dir_all(&deep).unwrap();
-    let (data, file) = (directory.join("data"), deep.join("zoo.cfg"));
     let keys: String = (0..UNKNOWN_KEYS).map(|number| format!("x{number}=1\n")).collect();
-    let settings = format!(
-        "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
-         maxSessionTimeout={}\ndataDir={}\n{keys}",
-        TIMEOUT.as_millis(),
-        data.display()
-    );
-    std::fs::write(&file, settings).unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    let child = command.arg("serve").arg(file).stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut server = Server { child, port, directory, data };
-    server.wait_until_listening();
-    (server, admin)
+    Server::launch_in(deep.clone(), deep.join("data"), &keys, |it| it.stderr(Stdio::piped()).spawn()).listening()
 }
 
 fn dropped(admin: u16) -> usize {
@@ -43,9 +29,9 @@ fn dropped(admin: u16) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
-    let (mut server, admin) = unread("log-back");
+    let mut server = unread("log-back");
     server.client().await.create("/served", b"", OPEN).await.unwrap();
-    let counted = dropped(admin);
+    let counted = dropped(server.admin_port);
     assert!(counted > 0);
     let mut lines = BufReader::new(server.child.stderr.take().unwrap()).lines().map(Result::unwrap);
     let mut warnings = 0;
@@ -62,7 +48,7 @@ async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
 
 #[test]
 fn the_end_does_not_wait_for_the_reader() {
-    let (mut server, _) = unread("log-gone");
+    let mut server = unread("log-gone");
     server.signal("TERM");
     assert!(server.wait_for_end(TIMEOUT).success());
 }

@@ -15,7 +15,7 @@ use ringkeeper::base::{Acl, ErrorCode, Id, Perms, open_acl};
 use ringkeeper::codec::Writer;
 use ringkeeper::codec::opcode::OpCode;
 use ringkeeper::codec::reply::{multi_end, multi_header};
-use support::{Server, TIMEOUT, figure, skip};
+use support::{Server, Size, TIMEOUT, figure, skip};
 use wire::{Raw, frame, read};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
@@ -118,18 +118,17 @@ impl Group {
         Ok(group)
     }
 
-    fn command(&self, subcommand: &str, server: &Server) -> Command {
+    /// Runs its arguments in this group.
+    fn command(&self) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", r#"echo $$ >"$0/server/cgroup.procs" && exec "$@""#]).arg(&self.0);
-        command.args([BINARY, subcommand]).arg(server.directory.join("zoo.cfg"));
         command
     }
 
     /// Kills the server, and starts it in this group.
     fn restart(&self, server: &mut Server) -> Raw {
         stop(server);
-        let log = fs::File::options().append(true).open(server.directory.join("log")).unwrap();
-        server.child = self.command("serve", server).stderr(log).spawn().unwrap();
+        server.launch_behind(self.command());
         session(server)
     }
 }
@@ -189,7 +188,8 @@ fn however_a_tree_grows_in_a_control_group_it_ends_in_a_refusal_and_starts_again
     let data = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("memory-{}", std::process::id()));
     for (way, grow) in ways {
         let mut server = Server::start_on(&data, "memory-group", &format!("{SETTINGS}\nsnapCount=100"));
-        let shown = String::from_utf8(group.command("check-config", &server).output().unwrap().stdout).unwrap();
+        let shown = group.command().args([BINARY, "check-config"]).arg(server.directory.join("zoo.cfg")).output();
+        let shown = String::from_utf8(shown.unwrap().stdout).unwrap();
         assert!(shown.contains("\nringkeeper.treeMemoryMb=32 ") && shown.contains("\nringkeeper.clientMemoryMb=32 "));
         let mut client = group.restart(&mut server);
         assert_eq!(create(&mut client, "/first", 1000), 0);
@@ -286,4 +286,12 @@ fn one_client_may_have_more_watches_than_its_shards_share_and_a_list_that_does_n
     }
     assert_eq!((metric(&server, "watch_count"), metric(&server, "limit_client_memory")), (200_000, 0));
     assert!(word(&server, "wchp").starts_with("wchp is not executed because its list does not fit"));
+}
+
+#[test]
+fn a_real_tree_starts_whole_under_a_limit_that_it_exceeds() {
+    let mut server = Server::start_with(Size::Real, "memory-real", &format!("{SETTINGS}\nringkeeper.treeMemoryMb=32"));
+    let mut client = session(&mut server);
+    assert!(metric(&server, "znode_count") > 310_000);
+    assert_eq!([create(&mut client, "/more", 1000), delete(&mut client, "/values/v0")], [FULL, 0]);
 }

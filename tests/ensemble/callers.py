@@ -8,13 +8,10 @@ With --apache, one member or joiner is of that kind where it can be. Needs root.
 
 import argparse
 import contextlib
-import os
-import shutil
 import socket
 import struct
 import subprocess
 import sys
-import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -26,8 +23,9 @@ import skips  # noqa: E402
 import wire  # noqa: E402
 from bounds import FIGURES, generous  # noqa: E402
 from cluster import kinds, limit_seconds  # noqa: E402
+from fixture import Ensemble, Server  # noqa: E402
 from member import expect, wait_for  # noqa: E402
-from network import Network, ip, usable  # noqa: E402
+from network import ip, usable  # noqa: E402
 
 from client import Client  # noqa: E402
 
@@ -38,20 +36,24 @@ SASL = ["quorum.auth.enableSasl=true", "quorum.auth.learnerRequireSasl=true"]
 NEW_CONFIG_NO_QUORUM, BAD_ARGUMENTS = -13, -8
 
 
-class Hosts:
+class Configured(Server):
+    def write_configuration(self) -> None:
+        """A scenario writes it, and the server rewrites it."""
+
+
+class Hosts(Ensemble):
     """Hosts 1 to 5, each with a file of names, and the servers on them."""
 
     def __init__(self, apache: str) -> None:
-        self.apache, self.network = apache, Network(5)
-        self.folder = Path(tempfile.mkdtemp(prefix="ringkeeper-callers-"))
-        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        super().__init__(5, server=Configured, apart=True)
+        self.apache = apache
         for sid in self.network.members:
             self.file(sid, "data").mkdir(parents=True)
             self.file(sid, "data/myid").write_text(f"{sid}\n")
             self.name(sid, self.address(sid))
 
     def file(self, sid: int, name: str) -> Path:
-        return self.folder / str(sid) / name
+        return self[sid].directory / name
 
     def address(self, sid: int) -> str:
         return self.network.address(sid)
@@ -70,18 +72,14 @@ class Hosts:
                 str(self.file(sid, "hosts")), *command]
 
     def start(self, *sids: int, kind: str = "ringkeeper", host: int | None = None) -> None:
-        jvm = [f"-Djava.security.auth.login.config={TESTS}/logins/members.conf"] if self.has(sids[0], "zoo.cfg", SASL[0]) else []
+        self.jvm = [f"-Djava.security.auth.login.config={TESTS}/logins/members.conf"] if self.has(sids[0], "zoo.cfg", SASL[0]) else []
         for sid in sids:
-            with self.file(sid, "log").open("ab") as log:
-                command = self.on(host or sid, servers.command(kind, self.file(sid, "zoo.cfg"), jvm))
-                self.processes[sid] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-                                                       env=servers.environment(jvm), preexec_fn=servers.die_with_parent)
+            self[sid].kind = kind
+            self[sid].launch(before=self.on(host or sid, []))
 
     def kill(self, *sids: int) -> None:
         for sid in sids:
-            process = self.processes.pop(sid)
-            process.kill()
-            process.wait()
+            self[sid].kill()
 
     def has(self, sid: int, name: str, text: str) -> bool:
         return text in self.file(sid, name).read_text(errors="replace")
@@ -112,14 +110,6 @@ class Hosts:
     def lists(self, sid: int) -> str:
         return "\n".join(file.read_text() for file in self.file(sid, "").glob("zoo.cfg.dynamic.*[0-9a-f]"))
 
-    def close(self) -> None:
-        self.kill(*self.processes)
-        self.network.close()
-        if os.environ.get("RINGKEEPER_KEEP"):
-            print(f"kept: {self.folder}")
-        else:
-            shutil.rmtree(self.folder)
-
 
 def line(sid: int, host: str = "") -> str:
     return f"server.{sid}={host or f'zk{sid}'}:2888:3888;2181"
@@ -142,11 +132,11 @@ def a_joiner_beside_a_member_follows_unlisted(hosts: Hosts) -> None:
 def a_reconfig_lets_in_the_joiner_that_it_needs(hosts: Hosts) -> None:
     leader = hosts.form(2, 3, 4, more=RECONFIG)
     for joiner, kind in (1, "ringkeeper"), (5, hosts.apache):
-        voters = [sid for sid in hosts.processes if f"server.{sid}=" in last_list(hosts, leader)]
+        voters = [it.sid for it in hosts.awake() if f"server.{it.sid}=" in last_list(hosts, leader)]
         hosts.configure(joiner, *RECONFIG, *map(line, voters), line(joiner))
         hosts.file(joiner, "data/initialize").touch()
         hosts.start(joiner, kind=kind)
-        wait_for("the joiner is refused", lambda at=joiner: hosts.has(leader, "log", f"from {hosts.address(at)} "), 60)
+        wait_for("the joiner is refused", lambda at=joiner: hosts.has(leader, "server.log", f"from {hosts.address(at)} "), 60)
         wanted = [line(leader), line(joiner)]
         expect(hosts.reconfig(leader, wanted, "nobody:x") == NEW_CONFIG_NO_QUORUM and not hosts.mode(joiner), "anybody may invite")
         error = hosts.reconfig(next(sid for sid in voters if sid != leader), wanted)
@@ -231,7 +221,7 @@ def sasl_lets_in_from_any_address(hosts: Hosts) -> None:
         hosts.configure(sid, *SASL[:1 + proves], *map(line, (1, 2, 3)), line(sid).replace(";", ":observer;"))
     hosts.start(4, 5)
     wait_for("the observer serves", lambda: hosts.mode(5), 30)
-    wait_for("the other is refused", lambda: hosts.has(1, "log", f"from {hosts.address(4)} "), 30)
+    wait_for("the other is refused", lambda: hosts.has(1, "server.log", f"from {hosts.address(4)} "), 30)
     expect(not hosts.mode(4), "a caller without a proof is in")
 
 
@@ -269,7 +259,7 @@ def the_own_name_is_looked_up_anew(hosts: Hosts) -> None:
     checked = subprocess.run(hosts.on(2, [servers.ringkeeper_binary(), "check-config", str(hosts.file(2, "zoo.cfg"))]), capture_output=True)
     expect(b"RK3008" in checked.stdout, "check-config does not warn")
     hosts.start(1, 2, 3)
-    wait_for("both warn", lambda: hosts.has(1, "log", "RK1102") and hosts.has(2, "log", "RK3008"), 60)
+    wait_for("both warn", lambda: hosts.has(1, "server.log", "RK1102") and hosts.has(2, "server.log", "RK3008"), 60)
     for sid in 1, 2:
         hosts.name(sid, hosts.address(sid))
     hosts.serve(1, 2, 3)
@@ -290,7 +280,7 @@ def opened(apache: str) -> Iterator[Hosts]:
     try:
         yield hosts
     except Exception:
-        for log in sorted(hosts.folder.glob("*/log")):
+        for log in sorted(hosts.directory.glob("*/server.log")):
             print(f"--- server {log.parent.name}", *log.read_text(errors="replace").splitlines()[-12:], sep="\n")
         raise
     finally:

@@ -23,30 +23,21 @@ sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble
 
 import servers  # noqa: E402
 from bounds import generous  # noqa: E402
-from cluster import Cluster, limit_seconds  # noqa: E402
-from member import Member, expect, wait_for  # noqa: E402
+from cluster import limit_seconds  # noqa: E402
+from fixture import Ensemble, Server  # noqa: E402
+from member import expect, wait_for  # noqa: E402
 
 RK = "ringkeeper"
 SEGMENT_KB = 8192
 Damage = Callable[[Path, Path], object]
 
 
-class Host(Member):
-    """A server with two directories. It may be told of no others, or of some only."""
-
-    listed: list["Host"] | None = None
+class Host(Server):
+    """A server with two directories."""
 
     @property
     def disk(self) -> Path:
         return self.directory / "disk"
-
-    def write_configuration(self) -> None:
-        self.data = self.disk / "data"
-        self.data.mkdir(parents=True, exist_ok=True)
-        (self.data / "myid").write_text(f"{self.sid}\n")
-        lines = "".join(host.line() for host in (self.cluster.members if self.listed is None else self.listed))
-        self.cfg.write_text(f"clientPort={self.client_port}\nclientPortAddress={self.host}\ndataDir={self.data}\n"
-                            f"dataLogDir={self.disk}/log\n{self.cluster.settings}{self.settings}{lines}")
 
     def identity(self) -> str | None:
         found = {re.sub(r" member=.*", "", file.read_text(), flags=re.S) for file in self.disk.glob("*/ringkeeper/identity")}
@@ -89,12 +80,11 @@ class Host(Member):
         expect(data_files(self.disk) == before, "a start that was refused has changed the data")
 
 
-class Hosts(Cluster):
+class Hosts(Ensemble):
     def __init__(self, count: int, settings: str = "") -> None:
-        super().__init__([RK] * count, settings=settings, prealloc=SEGMENT_KB)
-        for member in self.members:
-            member.__class__ = Host
-        self.members[0].listed = [] if count == 1 else None
+        super().__init__(count, server=Host, tick=2000, settings=settings, prealloc=SEGMENT_KB)
+        for host in self.members:
+            host.data, host.data_log = host.disk / "data", host.disk / "log"
 
     def __enter__(self) -> "Hosts":
         return self

@@ -22,70 +22,45 @@ if __name__ == "__main__":
     namespaces.enter()
 
 from clients import connected  # noqa: E402
+from fixture import Ensemble, Server  # noqa: E402
 
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
-STARTED = []
+HOSTS = []
 
 
-class Host:
-    """A server's configuration and its two directories. `data` and `log` may be changed between starts."""
+class Host(Server):
+    """A server with two directories, which a start leaves as the check has made them."""
 
-    def __init__(self, lines="", myid=None):
-        self.home, self.lines = scratch(), lines
-        self.data, self.log, self.cfg, self.output = (self.home / name for name in ("data", "log", "zoo.cfg", "output"))
-        self.port = servers.unused_ports(1)[0]
-        self.data.mkdir()
-        self.log.mkdir()
-        if myid:
-            (self.data / "myid").write_text(str(myid))
+    def write_id(self):
+        pass
 
-    def configure(self):
-        self.cfg.write_text(f"clientPort={self.port}\nclientPortAddress=127.0.0.1\nadmin.enableServer=false\npreAllocSize=1024\n"
-                            f"tickTime=500\ninitLimit=60\nsyncLimit=30\ndataDir={self.data}\ndataLogDir={self.log}\n{self.lines}")
-        return self.cfg
-
-    def launch(self, target="ringkeeper", words=None, **options):
-        self.configure()
-        with self.output.open("w") as output:
-            self.process = subprocess.Popen(words or servers.command(target, self.cfg, []), stdin=subprocess.DEVNULL, stdout=output,
-                                            stderr=output, preexec_fn=servers.die_with_parent, **options)
-        STARTED.append(self.process)
-        return self
-
-    def said(self):
-        return self.output.read_text()
-
-    def serves(self):
-        expect(self.process.poll() is None, f"the server has ended:\n{self.said()}")
-        return b"Mode:" in servers.four_letter_word(self.port, "srvr")
+    def launch(self, target="ringkeeper", **options):
+        self.kind = target
+        return super().launch(**options)
 
     def names(self, *new):
         """The znodes below the root, after these were created."""
         until("a server", self.serves)
-        with connected(f"127.0.0.1:{self.port}") as client:
+        with connected(f"127.0.0.1:{self.client_port}") as client:
             for name in new:
                 client.create(f"/{name}")
             client.sync("/")
             return set(client.get_children("/")) - {"zookeeper"}
 
-    def stop(self):
-        self.process.terminate()
-        self.process.wait(60)
-
     def has(self, *names, new=(), **options):
         """Starts, finds exactly these znodes, creates new ones, and stops."""
         found = self.launch(**options).names(*new)
-        expect(found == {*names, *new}, f"it serves {found}:\n{self.said()}")
+        expect(found == {*names, *new}, f"it serves {found}:\n{self.words}")
         self.stop()
         return self
 
     def files(self):
-        return {path: path.lstat().st_mtime_ns for path in self.home.rglob("*") if path not in (self.cfg, self.output)}
+        return {path: path.lstat().st_mtime_ns for path in self.directory.rglob("*") if path not in (self.cfg, self.log)}
 
     def ends(self, status, *words):
         until("the end of the server", lambda: self.process.poll() is not None)
-        last = self.said().splitlines()[-1]
-        expect(self.process.returncode == status and all(it in last for it in words), f"{self.process.returncode}:\n{self.said()}")
+        last = self.words.splitlines()[-1]
+        expect(self.process.returncode == status and all(it in last for it in words), f"{self.process.returncode}:\n{self.words}")
         return last
 
     def is_refused(self, code, *words):
@@ -96,15 +71,15 @@ class Host:
         return last
 
     def convert(self):
-        run(BINARY, "import", self.data, "--apache-log-dir", self.log, "--data-dir", self.data, "--data-log-dir", self.log)
+        run(BINARY, "import", self.data, "--apache-log-dir", self.data_log, "--data-dir", self.data, "--data-log-dir", self.data_log)
 
     def copy(self, other, folder):
-        for source, target in (other.data, self.data), (other.log, self.log):
+        for source, target in (other.data, self.data), (other.data_log, self.data_log):
             shutil.copytree(source / folder, target / folder)
         return self
 
     def move_away(self, folder):
-        for directory in self.data, self.log:
+        for directory in self.data, self.data_log:
             shutil.move(directory / folder, scratch())
 
 
@@ -114,15 +89,24 @@ def move(pattern, source, target):
         file.rename(target / "ringkeeper" / file.name)
 
 
-def ensemble():
-    ports = iter(servers.unused_ports(6))
-    lines = "".join(f"server.{myid}=127.0.0.1:{next(ports)}:{next(ports)}\n" for myid in (1, 2, 3))
-    return [Host(lines, myid) for myid in (1, 2, 3)]
+def ensemble(count=3, lines=""):
+    made = Ensemble(count, server=Host, tick=500, init=60, sync=30)
+    HOSTS.extend(made.members)
+    made.directory.chmod(0o755)
+    for host in made.members:
+        host.data, host.data_log, host.settings = host.directory / "data", host.directory / "log", lines
+        host.data_log.mkdir()
+        Server.write_id(host) if count > 1 else host.data.mkdir()
+    return list(made.members)
+
+
+def standalone(lines=""):
+    return ensemble(1, lines)[0]
 
 
 def have_no_leader(members):
     """With a vote they would have one in a fraction of this time."""
-    until("the election", lambda: all("looking for a leader" in member.said() for member in members))
+    until("the election", lambda: all("looking for a leader" in member.words for member in members))
     with contextlib.suppress(subprocess.TimeoutExpired):
         members[0].process.wait(1.5)
     expect(not any(member.serves() for member in members), "an ensemble was founded")
@@ -131,39 +115,39 @@ def have_no_leader(members):
 @functools.cache
 def apache():
     """Apache's directories with /old, and the same after Apache has run again and created /new."""
-    first = Host().has(new=["old"], target="apache38")
-    return first, Host().copy(first, "version-2").has("old", new=["new"], target="apache38")
+    first = standalone().has(new=["old"], target="apache38")
+    return first, standalone().copy(first, "version-2").has("old", new=["new"], target="apache38")
 
 
 def swapped_directories():
-    host = Host().has(new=["kept"])
-    host.data, host.log = host.log, host.data
+    host = standalone().has(new=["kept"])
+    host.data, host.data_log = host.data_log, host.data
     host.is_refused("RK2010", "swapped")
-    dirs = ["--data-dir", host.data, "--data-log-dir", host.log]
+    dirs = ["--data-dir", host.data, "--data-log-dir", host.data_log]
     for words in ["inspect", host.cfg], ["export", *dirs, scratch()], ["import", scratch(), *dirs]:
         expect("RK2010" in run(BINARY, *words, fails=True), f"{words[0]} takes them")
-    host.data, host.log = host.log, host.data
+    host.data, host.data_log = host.data_log, host.data
     host.has("kept")
 
 
 def a_setting_changes_and_the_files_stay():
-    host = Host()
-    one, two, three = host.data, host.log, host.home / "three"
-    host.log = one
+    host = standalone()
+    one, two, three = host.data, host.data_log, host.directory / "three"
+    host.data_log = one
     host.has(new=["kept"])
     for former, new in (one, two), (two, three), (three, one):
-        host.log = new
-        host.is_refused("RK2010", f"{former}/ringkeeper/journal.* to {host.log}/ringkeeper")
-        move("journal.*", former, host.log)
+        host.data_log = new
+        host.is_refused("RK2010", f"{former}/ringkeeper/journal.* to {host.data_log}/ringkeeper")
+        move("journal.*", former, host.data_log)
         host.has("kept")
-    host.data = host.home / "four"
+    host.data = host.directory / "four"
     host.is_refused("RK2010", "move all files but journal.*")
     move("[!j]*", one, host.data)
     host.has("kept")
 
 
 def two_names(host, name):
-    host.log = name
+    host.data_log = name
     host.has(new=["kept"]).has("kept")
     expect("/kept" in run(BINARY, "inspect", host.cfg, "--znodes", "/"), "inspect does not find the data")
     run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", name, scratch())
@@ -171,63 +155,63 @@ def two_names(host, name):
 
 def one_directory_under_two_names():
     for form in "{}/link", "{}/data/../data", "{}/data/":
-        host = Host()
-        (host.home / "link").symlink_to("data")
-        two_names(host, form.format(host.home))
+        host = standalone()
+        (host.directory / "link").symlink_to("data")
+        two_names(host, form.format(host.directory))
 
 
 def one_directory_mounted_twice():
     if not namespaces.are_entered():
         raise NotRun("it needs root, and a machine that allows namespaces")
-    host = Host()
-    mount = host.log
+    host = standalone()
+    mount = host.data_log
     run("mount", "--bind", host.data, mount)
     two_names(host, mount)
     run("umount", mount)
 
 
 def a_level_too_deep_or_too_high():
-    host = Host().has(new=["kept"])
-    theirs = Host().copy(apache()[0], "version-2")
+    host = standalone().has(new=["kept"])
+    theirs = standalone().copy(apache()[0], "version-2")
     for it, inner in (host, "ringkeeper"), (theirs, "version-2"):
-        data, log = it.data, it.log
-        for wrong in (data / inner, log / inner), (it.home, it.home):
-            it.data, it.log = wrong
+        data, log = it.data, it.data_log
+        for wrong in (data / inner, log / inner), (it.directory, it.directory):
+            it.data, it.data_log = wrong
             it.is_refused("RK2011")
-        it.data, it.log = data, log
+        it.data, it.data_log = data, log
     host.has("kept")
-    host.data = host.log = host.home
+    host.data = host.data_log = host.directory
     for name in "data", "log":
-        shutil.move(host.home / name, scratch())
+        shutil.move(host.directory / name, scratch())
     host.has()
 
 
 def a_standalone_server_on_apaches_data():
-    host = Host().copy(apache()[0], "version-2")
+    host = standalone().copy(apache()[0], "version-2")
     command = re.search("`ringkeeper (import .*)`", host.is_refused("RK1603"))
     run(BINARY, *command[1].split())
     host.has("old", new=["ours"]).has("old", "ours")
     # Release 0.1 has left no note, and a copy changes the times of files.
     (host.data / "ringkeeper/apache-zxid").unlink()
-    for file in host.home.glob("*/version-2/*"):
+    for file in host.directory.glob("*/version-2/*"):
         file.touch()
     host.has("old", "ours")
-    host = Host().copy(apache()[0], "version-2")
+    host = standalone().copy(apache()[0], "version-2")
     host.move_away("version-2")
     host.has()
 
 
 def apache_has_run_again():
-    ours = Host().copy(apache()[0], "version-2")
+    ours = standalone().copy(apache()[0], "version-2")
     ours.convert()
     # Ours has the higher zxid, and lacks Apache's write all the same.
     many = [f"n{number}" for number in range(20)]
     ours.has("old", new=many)
     for has_note in True, False:
-        host = Host().copy(ours, "ringkeeper").copy(apache()[1], "version-2")
+        host = standalone().copy(ours, "ringkeeper").copy(apache()[1], "version-2")
         if not has_note:
             (host.data / "ringkeeper/apache-zxid").unlink()
-            for file in host.home.glob("*/ringkeeper/*"):
+            for file in host.directory.glob("*/ringkeeper/*"):
                 os.utime(file, (1e9, 1e9))
         host.is_refused("RK1604")
         expect("RK1604" in run(BINARY, "inspect", host.cfg), "inspect does not say so")
@@ -238,9 +222,9 @@ def apache_has_run_again():
     host.convert()
     host.has("old", "new")
     # An export has only a zxid to tell by.
-    older = Host().copy(host, "ringkeeper")
+    older = standalone().copy(host, "ringkeeper")
     host.has("old", "new", new=["newest"])
-    run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", host.log, older.data)
+    run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", host.data_log, older.data)
     older.is_refused("RK1604")
 
 
@@ -249,7 +233,7 @@ def members_on_apaches_data_found_no_ensemble():
     for member in members:
         (member.copy(apache()[0], "version-2").data / "initialize").touch()
     have_no_leader([member.launch() for member in members])
-    expect(all("RK1602" in member.said() for member in members), "they do not say why")
+    expect(all("RK1602" in member.words for member in members), "they do not say why")
     for member in members[:2]:
         member.stop()
         member.move_away("ringkeeper")
@@ -270,39 +254,39 @@ def apaches_members_are_replaced_in_place():
     for member in members:
         until("all members", lambda: all(it.serves() for it in members))
         member.stop()
-        names.add(f"port{member.port}")
-        expect(member.launch().names(f"port{member.port}") == names and "RK1602" in member.said(), member.said())
+        names.add(f"port{member.client_port}")
+        expect(member.launch().names(f"port{member.client_port}") == names and "RK1602" in member.words, member.words)
     for member in members:
         member.stop()
     # As after an upgrade from release 0.1.
     (members[0].data / "ringkeeper/apache-zxid").unlink()
     for member in members:
         member.launch()
-    expect(all(member.names() == names and "RK160" not in member.said() for member in members), "Apache's old files are in the way")
+    expect(all(member.names() == names and "RK160" not in member.words for member in members), "Apache's old files are in the way")
 
 
 def a_take_over_is_finished_after_a_crash():
     for renamed in [], ["data"]:
-        host = Host().copy(apache()[0], "version-2")
+        host = standalone().copy(apache()[0], "version-2")
         for name in "acceptedEpoch", "currentEpoch":
             (host.data / "version-2" / name).write_text("7")
         host.convert()
         for name in renamed:
-            (host.home / name / "version-2").rename(host.home / name / "version-2.imported-3")
-        host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.home)})
-        expect(not list(host.home.glob("*/version-2")), "Apache's folders have kept their names")
+            (host.directory / name / "version-2").rename(host.directory / name / "version-2.imported-3")
+        host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.directory)})
+        expect(not list(host.directory.glob("*/version-2")), "Apache's folders have kept their names")
         expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
 
 
 def a_directory_vanishes_and_comes_back():
     for name in "data", "log", "data/ringkeeper":
-        host, away = Host(), scratch() / "away"
+        host, away = standalone(), scratch() / "away"
         host.launch().names("kept")
-        (host.home / name).rename(away)
+        (host.directory / name).rename(away)
         host.ends(1, "RK2012", "is gone")
         host.is_refused("RK2013")
-        away.rename(host.home / name)
-        expect("RK2013" in host.has("kept").said() and "RK2013" not in host.has("kept").said(), "the loss is not told exactly once")
+        away.rename(host.directory / name)
+        expect("RK2013" in host.has("kept").words and "RK2013" not in host.has("kept").words, "the loss is not told exactly once")
 
 
 def the_data_is_deleted_or_replaced():
@@ -312,14 +296,14 @@ def the_data_is_deleted_or_replaced():
 
     backup = apache()[0]
     for lose in lambda it: shutil.rmtree(it.data), lambda it: run("sh", "-c", f"rm -r {it.data}/ringkeeper/*"), replace:
-        host = Host()
-        host.log = host.data
+        host = standalone()
+        host.data_log = host.data
         host.launch().names("lost")
         lose(host)
         host.ends(1, "RK2012")
         mark = re.search(r"delete (\S+)", host.is_refused("RK2013"))[1]
         if lose is replace:
-            run(BINARY, "import", backup.data, "--apache-log-dir", backup.log, "--data-dir", host.data)
+            run(BINARY, "import", backup.data, "--apache-log-dir", backup.data_log, "--data-dir", host.data)
             host.has("old")
         else:
             os.unlink(mark)
@@ -328,10 +312,10 @@ def the_data_is_deleted_or_replaced():
 
 def the_segment_is_lost():
     for how in "rm $0", "cp $0 copy && mv copy $0", ": >$0":
-        host = Host()
+        host = standalone()
         host.launch().names("written-here")
-        segment = next(file for file in host.log.glob("ringkeeper/journal.*") if b"written-here" in file.read_bytes())
-        run("sh", "-c", how, segment, cwd=host.home)
+        segment = next(file for file in host.data_log.glob("ringkeeper/journal.*") if b"written-here" in file.read_bytes())
+        run("sh", "-c", how, segment, cwd=host.directory)
         host.ends(1, "RK2012", segment.name)
 
 
@@ -350,22 +334,23 @@ def a_member_that_has_lost_its_data_has_no_vote():
             expect(members[0].names() == {"kept"}, "the leader has not sent the data")
     have_no_leader(members)
     for member in members:
-        expect("RK2013" in member.said(), "it does not say why")
+        expect("RK2013" in member.words, "it does not say why")
         member.stop()
-        for mark in member.home.glob("*/ringkeeper.lost"):
+        for mark in member.directory.glob("*/ringkeeper.lost"):
             mark.unlink()
     expect([member.launch() for member in members][0].names() == set(), "the ensemble is not new")
 
 
 def a_second_server_waits_for_the_first():
-    first, second = Host(), Host()
+    first, second = standalone(), standalone()
     first.launch().names("kept")
-    for file in first.home.glob("*/ringkeeper/lock"):
+    for file in first.directory.glob("*/ringkeeper/lock"):
         file.unlink()
     for data in second.data, first.data:
-        second.data, second.log = data, first.log
+        second.data, second.data_log = data, first.data_log
         second.launch().ends(3, "RK2001", "another server")
-    expect("in use" in run(BINARY, "export", "--data-dir", first.data, "--data-log-dir", first.log, scratch(), fails=True), "it exports")
+    expect("in use" in run(BINARY, "export", "--data-dir", first.data, "--data-log-dir", first.data_log, scratch(), fails=True),
+           "it exports")
     expect(first.names("later") == {"kept", "later"}, "the first server has not gone on")
     first.stop()
     # All that release 0.1 locks.
@@ -378,11 +363,11 @@ def a_second_server_waits_for_the_first():
 def another_user_starts_below_unreadable_folders():
     if os.geteuid() != 0:
         raise NotRun("it needs root")
-    host = Host()
+    host = standalone()
     # The first folder may only be crossed, the second also be written to.
-    host.home.chmod(0o711)
-    host.log.chmod(0o733)
-    host.log /= "new/deeper"
+    host.directory.chmod(0o711)
+    host.data_log.chmod(0o733)
+    host.data_log /= "new/deeper"
     as_nobody = {"words": [shutil.copy(BINARY, scratch()), "serve", host.cfg], **NOBODY}
     host.launch(**as_nobody).ends(3, "RK2001", str(host.data))
     os.chown(host.data, NOBODY["user"], NOBODY["group"])
@@ -394,18 +379,18 @@ def a_file_system_cannot_sync_folders():
     run("cc", "-shared", "-fPIC", "-o", library, HERE / "no_folder_sync.c")
     environment = os.environ | {"LD_PRELOAD": str(library)}
     run("sync", library.parent, env=environment, fails=True)
-    host = Host(f"standaloneEnabled=false\nserver.1=127.0.0.1:{':'.join(map(str, servers.unused_ports(2)))}\n", myid=1)
+    host = standalone(f"standaloneEnabled=false\nserver.1=127.0.0.1:{':'.join(map(str, servers.unused_ports(2)))}\n")
+    Server.write_id(host)
     host.has(new=["kept"], env=environment).has("kept", env=environment)
-    expect("RK210" not in host.said().replace("RK2102", "").replace("RK2101", ""), host.said())
+    expect("RK210" not in host.words.replace("RK2102", "").replace("RK2101", ""), host.words)
 
 
 def alone(check):
     try:
         check()
     finally:
-        while STARTED:
-            STARTED[-1].kill()
-            STARTED.pop().wait()
+        while HOSTS:
+            HOSTS.pop().kill()
 
 
 CHECKS = named(

@@ -1,4 +1,4 @@
-//! A real server for the black-box tests: the binary, a free port and a directory of its own.
+//! The way to start a real server in a Rust test: the binary, a free port and a directory of its own.
 
 #![allow(unsafe_code)]
 // Every test file uses some of it.
@@ -36,10 +36,18 @@ pub fn skip(reason: &str) {
 /// Called in a new process before it becomes a server.
 pub type Limit = fn() -> io::Result<()>;
 
+/// The named sizes of data; tests/lib/datasets.py describes and makes them.
+#[derive(Clone, Copy, Debug)]
+pub enum Size {
+    Small,
+    Real,
+}
+
 /// A running server; killed and cleaned away when dropped.
 pub struct Server {
     pub child: Child,
     pub port: u16,
+    pub admin_port: u16,
     /// Holds zoo.cfg and the log.
     pub directory: PathBuf,
     pub data: PathBuf,
@@ -50,6 +58,17 @@ impl Server {
     pub fn start(name: &str, extra: &str) -> Server {
         let directory = scratch(name);
         let data = directory.join("data");
+        Server::launch_in(directory, data, extra, Command::spawn).listening()
+    }
+
+    /// A server with a copy of this data.
+    pub fn start_with(size: Size, name: &str, extra: &str) -> Server {
+        let directory = scratch(name);
+        let (data, mut copy) = (directory.join("data"), Command::new("python3"));
+        copy.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lib/datasets.py"))
+            .arg(format!("{size:?}").to_lowercase())
+            .arg(&data);
+        assert!(copy.env("RINGKEEPER_BIN", env!("CARGO_BIN_EXE_ringkeeper")).status().expect("Python runs").success());
         Server::launch_in(directory, data, extra, Command::spawn).listening()
     }
 
@@ -78,7 +97,8 @@ impl Server {
         Server::launch_in(scratch(name), data.to_path_buf(), extra, Command::spawn)
     }
 
-    fn launch_in(
+    /// `spawn` may change the command, or run it in another way.
+    pub fn launch_in(
         directory: PathBuf,
         data: PathBuf,
         extra: &str,
@@ -93,10 +113,10 @@ impl Server {
         );
         std::fs::write(directory.join("zoo.cfg"), settings).unwrap();
         let child = launch(&directory, spawn);
-        Server { child, port, directory, data }
+        Server { child, port, admin_port: admin, directory, data }
     }
 
-    fn listening(mut self) -> Server {
+    pub fn listening(mut self) -> Server {
         self.wait_until_listening();
         self
     }
@@ -104,6 +124,13 @@ impl Server {
     /// Starts it again, after it ended.
     pub fn launch(&mut self) {
         self.child = launch(&self.directory, Command::spawn);
+    }
+
+    /// Starts it again, behind a command that runs its arguments.
+    pub fn launch_behind(&mut self, mut outer: Command) {
+        self.child = launch(&self.directory, |inner| {
+            outer.arg(inner.get_program()).args(inner.get_args()).stderr(open_log(&self.directory)).spawn()
+        });
     }
 
     /// Returns when the server has taken a connection. By then all its ports are open.
@@ -190,9 +217,12 @@ pub fn scratch(name: &str) -> PathBuf {
     folder.prefix(&format!("ringkeeper-test-{name}-")).tempdir().unwrap().keep()
 }
 
+fn open_log(directory: &Path) -> std::fs::File {
+    std::fs::File::options().create(true).append(true).open(directory.join("log")).unwrap()
+}
+
 fn launch(directory: &Path, spawn: impl FnOnce(&mut Command) -> io::Result<Child>) -> Child {
-    let log = std::fs::File::options().create(true).append(true).open(directory.join("log")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
     command.arg("serve").arg(directory.join("zoo.cfg")).stdin(Stdio::null());
-    spawn(command.stdout(log.try_clone().unwrap()).stderr(log)).expect("the binary starts")
+    spawn(command.stdout(open_log(directory)).stderr(open_log(directory))).expect("the binary starts")
 }

@@ -1,40 +1,30 @@
-"""Ordinary days that ZooKeeper gets through: a changed limit, frequent restarts, a large host, a session that moves, and idleness.
-
-    tests/ensemble/drop_in.py [CHECK ...]
-"""
+"""Ordinary days that ZooKeeper gets through: a changed limit, frequent restarts, a large host, a session that moves, and idleness."""
 
 import contextlib
 import os
 import re
-import resource
 import socket
 import struct
-import subprocess
-import sys
 import time
 from pathlib import Path
 
 import keeper as k
-from cluster import CALM_TICK, Cluster, limit_seconds, servers
+import pytest
+import servers
+import wire
 from member import expect, wait_for
 
-from client import Client, wire
-
-sys.path.append(str(Path(__file__).resolve().parent.parent / "install"))
-
-from common import BINARY, NotRun, judge, named, run  # noqa: E402
-
-QUIET = "admin.enableServer=false\n4lw.commands.whitelist=*\npreAllocSize=1024\nringkeeper.pin=false\n"
+QUIET = "ringkeeper.pin=false\n"
 RAISED = "-Djute.maxbuffer=8388608"
 
 
 def connect(server):
-    return Client(("127.0.0.1", server.port), patience=120)
+    return server.connect(patience=120)
 
 
-def a_smaller_maxbuffer_refuses_no_committed_data():
+def test_a_smaller_maxbuffer_refuses_no_committed_data(ensemble, ringkeeper):
     first, second = os.urandom(6_500_000), os.urandom(7_000_000)
-    cluster = Cluster(["ringkeeper"] * 3, tick=CALM_TICK, jvm=[RAISED])
+    cluster = ensemble(3, jvm=[RAISED], start=False)
     ports = servers.unused_ports(3)
     for member, port in zip(cluster.members, ports, strict=True):
         member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
@@ -59,7 +49,7 @@ def a_smaller_maxbuffer_refuses_no_committed_data():
         cluster.jvm = []
         restart(small := cluster.followers()[0])
         expect("RK4009" in small.words, "the start names the long value")
-        status = " ".join(run(BINARY, "status", "--wait", "60", *where).split())
+        status = " ".join(ringkeeper("status", "--wait", "60", *where).split())
         expect(f"differs: 1048575 on server {small.sid};" in status and "/large has 6500000 bytes" in status, status)
         with cluster.leader().connect(patience=120) as client:
             client.set("/large", second)
@@ -68,10 +58,10 @@ def a_smaller_maxbuffer_refuses_no_committed_data():
             restart(member)
         restart(cluster.followers()[0], is_emptied=True)
         all_have(second)
-        run(BINARY, "backup", "save", backup := cluster.directory / "backup", *where)
+        ringkeeper("backup", "save", backup := cluster.directory / "backup", *where)
         with cluster[1].connect() as client:
             client.delete("/large")
-        run(BINARY, "backup", "restore", backup, "--yes", *where)
+        ringkeeper("backup", "restore", backup, "--yes", *where)
         all_have(second)
 
 
@@ -90,20 +80,21 @@ def race(follower, other, before):
     return None
 
 
-def a_session_on_two_connections_ends_no_member():
-    for kind in "ringkeeper", "apache39":
-        with Cluster(["ringkeeper", "ringkeeper", kind], tick=CALM_TICK) as cluster:
-            cluster.lead(kind)
-            followers = cluster.followers()
-            errors = {race(*followers, before) for before in [(wire.EXISTS, wire.path_watch("/")), (wire.SYNC, wire.string("/"))] * 50}
-            expect(all(member.running for member in cluster.members), f"a member has ended under {kind}")
-            expect(0 not in errors, f"a write to a missing znode has succeeded under {kind}")
-            cluster.check_same()
+@pytest.mark.parametrize("leader", ["ringkeeper", "apache39"])
+def test_a_session_on_two_connections_ends_no_member(ensemble, leader):
+    cluster = ensemble(["ringkeeper", "ringkeeper", leader])
+    cluster.lead(leader)
+    followers = cluster.followers()
+    errors = {race(*followers, before) for before in [(wire.EXISTS, wire.path_watch("/")), (wire.SYNC, wire.string("/"))] * 50}
+    assert all(member.running for member in cluster.members)
+    assert 0 not in errors, "a write to a missing znode has succeeded"
+    cluster.check_same()
 
 
-def a_multi_read_of_200_000_paths_and_256_mb_is_served():
+def test_a_multi_read_of_200_000_paths_and_256_mb_is_served(ensemble):
     names, value = [f"queue-{number:010}" for number in range(200_000)], os.urandom(1_000_000)
-    with servers.Server("ringkeeper", f"{QUIET}ringkeeper.clientMemoryMb=512\n") as server, connect(server) as client:
+    server = ensemble(1, settings=f"{QUIET}ringkeeper.clientMemoryMb=512\n")[1]
+    with connect(server) as client:
         def read(paths):
             """The error, and the length of the reply."""
             record = wire.multi(*[(wire.GET_DATA, wire.path_watch(path)) for path in paths])
@@ -122,20 +113,20 @@ def a_multi_read_of_200_000_paths_and_256_mb_is_served():
         expect(client.get("/wide")[0] == value, "the connection goes on")
 
 
-def restarts_put_no_snapshot_off():
-    with servers.Server("ringkeeper", f"{QUIET}snapCount=1000\n") as server:
-        for _ in range(3):
-            server.kill()
-            server.launch()
-            with connect(server) as client:
-                client.pipeline([("set", "/", b"x")] * 400)
-        wait_for("a second snapshot", lambda: len(list(server.directory.glob("data/ringkeeper/snapshot.*"))) > 1, 10)
+def test_restarts_put_no_snapshot_off(ensemble):
+    server = ensemble(1, settings=f"{QUIET}snapCount=1000\n")[1]
+    for _ in range(3):
+        server.restart()
+        with connect(server) as client:
+            client.pipeline([("set", "/", b"x")] * 400)
+    wait_for("a second snapshot", lambda: len(list(server.data.glob("ringkeeper/snapshot.*"))) > 1, 10)
 
 
-def words_are_as_monitors_expect_them():
-    with servers.Server("ringkeeper", QUIET) as server, connect(server) as client:
+def test_words_are_as_monitors_expect_them(ensemble):
+    server = ensemble(1, settings=QUIET)[1]
+    with connect(server) as client:
         def word(name):
-            return servers.four_letter_word(server.port, name, 60).decode()
+            return servers.four_letter_word(server.client_port, name, 60).decode()
 
         client.multi(*[(wire.CREATE, wire.create(f"/table_{number}")) for number in range(1100)])
         keys = [line.partition("\t")[0] for line in word("mntr").splitlines()]
@@ -145,44 +136,28 @@ def words_are_as_monitors_expect_them():
         expect(sent[1] == sent[0] + 1, f"the answer to a word counts as sent: {sent}")
 
 
-def the_journal_of_many_shards_finds_a_descriptor():
+def test_the_journal_of_many_shards_finds_a_descriptor(ensemble):
     files = 768
     settings = f"{QUIET}ringkeeper.shards=31\nmaxClientCnxns=0\nclientPortListenBacklog=4096\nnio.sessionlessCnxnTimeout=600000\n"
-    server = servers.Server("ringkeeper", settings)
-    server.kill()
-    with open(server.log, "a") as log:
-        def limit():
-            servers.die_with_parent()
-            resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
-
-        server.process = subprocess.Popen([BINARY, "serve", server.cfg], stdout=log, stderr=log, preexec_fn=limit)
-    with server, connect(server) as writer, contextlib.ExitStack() as crowd:
+    server = ensemble(1, settings=settings, start=False)[1]
+    server.restart(before=["prlimit", f"--nofile={files}"])
+    with connect(server) as writer, contextlib.ExitStack() as crowd:
         for _ in range(files):
-            crowd.enter_context(socket.create_connection(("127.0.0.1", server.port), 60))
+            crowd.enter_context(socket.create_connection(("127.0.0.1", server.client_port), 60))
         wait_for("clients wait", lambda: re.search("RK400[12]", server.log.read_text()), 20)
         for number in range(40):
             writer.create(f"/n{number}", os.urandom(500_000))
         expect(len(os.listdir(f"/proc/{server.process.pid}/fd")) < files - 32, "descriptors are left for files")
 
 
-def an_idle_server_does_not_wait_for_a_disk():
+def test_an_idle_server_does_not_wait_for_a_disk(ensemble):
     """The kernel counts for the whole machine. Other programs wait for their disks now and then; these servers would do so all the time."""
     def waiting():
         return int(re.search(r"procs_blocked (\d+)", Path("/proc/stat").read_text())[1])
 
     count = 8
     if min(time.sleep(0.01) or waiting() for _ in range(100)) >= count // 2:
-        raise NotRun("other programs wait for a disk all the time")
-    with contextlib.ExitStack() as stack:
-        for _ in range(count):
-            stack.enter_context(servers.Server("ringkeeper", f"{QUIET}ringkeeper.shards=1\n"))
-        wait_for("no server waits", lambda: sorted(time.sleep(0.01) or waiting() for _ in range(100))[50] < count // 2, 20)
-
-
-CHECKS = (a_smaller_maxbuffer_refuses_no_committed_data, a_session_on_two_connections_ends_no_member,
-          a_multi_read_of_200_000_paths_and_256_mb_is_served, restarts_put_no_snapshot_off, words_are_as_monitors_expect_them,
-          the_journal_of_many_shards_finds_a_descriptor, an_idle_server_does_not_wait_for_a_disk)
-
-if __name__ == "__main__":
-    limit_seconds(600)
-    judge("drop_in", named(*(check for check in CHECKS if check.__name__ in sys.argv or len(sys.argv) == 1)))
+        pytest.skip("other programs wait for a disk all the time")
+    for _ in range(count):
+        ensemble(1, settings=f"{QUIET}ringkeeper.shards=1\n")
+    wait_for("no server waits", lambda: sorted(time.sleep(0.01) or waiting() for _ in range(100))[50] < count // 2, 20)

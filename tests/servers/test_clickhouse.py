@@ -1,7 +1,4 @@
-#!/usr/bin/env python3
 """A stock ClickHouse on three members. It must get the same results with Keeper's flags and without them.
-
-    tests/ensemble/clickhouse.py
 
 ClickHouse comes from PyPI's `chdb-core` (900 MB) into $RINGKEEPER_CACHE, unless CHDB_PYTHON names a Python that has it.
 """
@@ -10,18 +7,11 @@ import contextlib
 import json
 import os
 import subprocess
-import sys
-from functools import partial
-from pathlib import Path
 
-from cluster import CALM_TICK, Cluster, limit_seconds, servers
+import pytest
+import servers
+import wire
 from member import expect, wait_for
-
-from client import wire
-
-sys.path.append(str(Path(__file__).resolve().parent.parent / "install"))
-
-from common import judge  # noqa: E402
 
 ROWS, ROW_BYTES = 200_000, 500
 SESSION = """
@@ -75,36 +65,32 @@ def large_map(ask):
     ask(f"SELECT count() FROM map WHERE key IN (SELECT number FROM numbers({ROWS - 50_000}, 100000))", 50_000)
 
 
-def works_below_a_locked_root(has_flags, has_wide_xids):
-    with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings="" if has_flags else "ringkeeper.withholdKeeperFlags=all\n") as cluster:
-        wait_for("the flags", lambda: all(f"try_remove\t{has_flags:d}" in member.word("ftfl") for member in cluster.members), 10)
-        with cluster[1].connect() as client:
-            client.create("/clickhouse")
-            client.create("/digest-probe")  # For check_same.
-            client.ask(wire.SET_ACL, "/", wire.set_acl("/", [(wire.READ, "world", "anyone")]))
-        with clickhouse(cluster, "<use_xid_64>true</use_xid_64>" * has_wide_xids) as ask:
-            large_map(ask)
-            (leader := cluster.leader()).kill()
-            ask("ALTER TABLE map DELETE WHERE key < 900")
-            ask("SELECT count(), min(key) FROM map", ROWS - 900, 900)
-            ask("SELECT value FROM system.events WHERE event = 'ZooKeeperInit'", 1)
-            # Without flags this function creates each ancestor of its znode, which a locked root refuses.
-            if has_flags:
-                ask("SELECT max(generateSerialID('serial')) FROM numbers(5)", 4)
-            ask("DROP TABLE map SYNC")
-            ask("CREATE TABLE parts (key UInt32) ENGINE = ReplicatedMergeTree('/clickhouse/tables/parts', 'one') ORDER BY key")
-            ask("SELECT total_replicas FROM system.replicas", 1)
-            ask("DROP TABLE parts SYNC")
-        for op in "create_if_not_exists", "remove_recursive", "multi_read":
-            expect(bool(counted(cluster, f"op_count_{op}")) == has_flags, f"ClickHouse uses {op} just if it is announced")
-        expect(bool(counted(cluster, "xid64_connection_count")) == has_wide_xids, "64-bit xids")
-        with cluster.leader().connect() as client:
-            expect(not client.exists("/clickhouse/maps/map/data") and not client.exists("/clickhouse/tables/parts"), "the tables are gone")
-        leader.launch()
-        cluster.check_same()
-
-
-if __name__ == "__main__":
-    limit_seconds(600)
-    variants = {"with flags": (True, False), "with flags and 64-bit xids": (True, True), "without flags": (False, False)}
-    judge("clickhouse", [(name, partial(works_below_a_locked_root, *variant)) for name, variant in variants.items()])
+@pytest.mark.system
+@pytest.mark.parametrize(("has_flags", "has_wide_xids"), [(True, False), (True, True), (False, False)])
+def test_it_works_below_a_locked_root(ensemble, has_flags, has_wide_xids):
+    cluster = ensemble(3, settings="" if has_flags else "ringkeeper.withholdKeeperFlags=all\n")
+    wait_for("the flags", lambda: all(f"try_remove\t{has_flags:d}" in member.word("ftfl") for member in cluster.members), 10)
+    with cluster[1].connect() as client:
+        client.create("/clickhouse")
+        client.create("/digest-probe")  # For check_same.
+        client.ask(wire.SET_ACL, "/", wire.set_acl("/", [(wire.READ, "world", "anyone")]))
+    with clickhouse(cluster, "<use_xid_64>true</use_xid_64>" * has_wide_xids) as ask:
+        large_map(ask)
+        (leader := cluster.leader()).kill()
+        ask("ALTER TABLE map DELETE WHERE key < 900")
+        ask("SELECT count(), min(key) FROM map", ROWS - 900, 900)
+        ask("SELECT value FROM system.events WHERE event = 'ZooKeeperInit'", 1)
+        # Without flags this function creates each ancestor of its znode, which a locked root refuses.
+        if has_flags:
+            ask("SELECT max(generateSerialID('serial')) FROM numbers(5)", 4)
+        ask("DROP TABLE map SYNC")
+        ask("CREATE TABLE parts (key UInt32) ENGINE = ReplicatedMergeTree('/clickhouse/tables/parts', 'one') ORDER BY key")
+        ask("SELECT total_replicas FROM system.replicas", 1)
+        ask("DROP TABLE parts SYNC")
+    for op in "create_if_not_exists", "remove_recursive", "multi_read":
+        expect(bool(counted(cluster, f"op_count_{op}")) == has_flags, f"ClickHouse uses {op} just if it is announced")
+    expect(bool(counted(cluster, "xid64_connection_count")) == has_wide_xids, "64-bit xids")
+    with cluster.leader().connect() as client:
+        expect(not client.exists("/clickhouse/maps/map/data") and not client.exists("/clickhouse/tables/parts"), "the tables are gone")
+    leader.launch()
+    cluster.check_same()

@@ -1,0 +1,75 @@
+"""Named sizes of data for tests. Each is made once, in $RINGKEEPER_CACHE, and copied.
+
+    datasets.py SIZE DATA_DIR       for the Rust fixture
+
+    empty   no files
+    small   the shape of `real`, with a hundredth of each count
+    real    /tables/tN/part-N: 200,000 znodes, grown side by side; /queue: 100,000 children; /values: 100 of 1 MB;
+            /acls: 10,000 znodes, each with its own ACL
+
+The znodes are in the journal, so a ringkeeper creates them in the order in which they grew.
+"""
+
+import fcntl
+import hashlib
+import itertools
+import random
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import servers
+
+DIVISORS = {"small": 100, "real": 1}
+
+
+def grow(client, divisor):
+    from client import wire
+
+    dice, tables = random.Random(1), 200 // divisor
+    znodes = itertools.chain(
+        ((f"/{name}",) for name in ("tables", "queue", "values", "acls")),
+        ((f"/tables/t{table}",) for table in range(tables)),
+        ((f"/tables/t{table}/part-{part}", dice.randbytes(dice.randrange(200))) for part in range(1000) for table in range(tables)),
+        ((f"/queue/entry-{number:010}", b"entry") for number in range(100_000 // divisor)),
+        ((f"/acls/a{number}", b"", [*wire.OPEN, (wire.READ, "digest", f"user{number}:hash")]) for number in range(10_000 // divisor)))
+    while batch := list(itertools.islice(znodes, 1000)):
+        client.multi(*((wire.CREATE, wire.create(*znode)) for znode in batch))
+    for number in range(100 // divisor):
+        client.create(f"/values/v{number}", dice.randbytes(1_000_000))
+
+
+def make(size, folder):
+    from fixture import Ensemble
+
+    with Ensemble(1, prealloc=8192) as ensemble:
+        server = ensemble[1]
+        with server.connect(patience=120) as client:
+            grow(client, DIVISORS[size])
+        server.stop()
+        subprocess.run([servers.ringkeeper_binary(), "export", "--data-dir", server.data, folder], check=True, stdout=subprocess.DEVNULL)
+        shutil.move(server.data / "ringkeeper", folder)
+
+
+def copy(size, kind, data):
+    """Gives the data directory of a server of this kind the files of this size."""
+    if size == "empty":
+        return
+    if size not in DIVISORS:
+        raise ValueError(f"there is no size {size}: choose empty, {' or '.join(DIVISORS)}")
+    recipe = Path(__file__).read_bytes() + subprocess.check_output([servers.ringkeeper_binary(), "--version"])
+    folder = servers.CACHE / "datasets" / f"{size}-{hashlib.sha256(recipe).hexdigest()[:12]}"
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with folder.with_suffix(".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not folder.exists():
+            shutil.rmtree(draft := folder.with_suffix(".draft"), ignore_errors=True)
+            make(size, draft)
+            draft.rename(folder)
+    name = "ringkeeper" if kind == "ringkeeper" else "version-2"
+    shutil.copytree(folder / name, data / name)
+
+
+if __name__ == "__main__":
+    copy(sys.argv[1], "ringkeeper", Path(sys.argv[2]))
