@@ -1,23 +1,20 @@
-# The same commands as .ci/run, and as a contributor's.
+# The gate for each change, and the long runs each night.
 name: tests
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 2 * * *"
 
 permissions:
   contents: read
 
 jobs:
   tests:
-    strategy:
-      fail-fast: false
-      matrix:
-        command: [tests/run quick, tests/run, tests/run system]
-    name: ${{ matrix.command }}
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: ${{ github.event_name == 'schedule' && 240 || 90 }}
     container:
       # The tests install Debian 12's packages. A plain container refuses io_uring and namespaces.
       image: rust:1.95-bookworm
@@ -27,9 +24,19 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: ${{ matrix.command }}
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            ~/.cache/ringkeeper
+            target
+          key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tests/lib/apache.sh') }}
+      - if: github.event_name != 'schedule'
+        run: .ci/run
+      - if: github.event_name == 'schedule'
+        run: tests/run nightly
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: logs-${{ strategy.job-index }}
+          name: logs
           path: target/test-logs

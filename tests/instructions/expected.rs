@@ -71,11 +71,14 @@ fn path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/instructions/expected.txt")
 }
 
-/// Whatever makes the instructions: the compiler, and the C library with its allocator and its copies.
+/// Whatever makes the instructions: the compiler, and the C library with its allocator and its copies. A distribution's
+/// patch number stands in parentheses, and is left out.
 fn tools() -> String {
     let first_line = |command: &str| {
         let output = Command::new(command).arg("--version").output().ok()?;
-        String::from_utf8_lossy(&output.stdout).lines().next().map(str::to_owned)
+        let text = String::from_utf8_lossy(&output.stdout);
+        let outside = text.lines().next()?.split(['(', ')']).step_by(2).flat_map(str::split_whitespace);
+        Some(Vec::from_iter(outside).join(" "))
     };
     let told =
         ["rustc", "ldd", "valgrind"].map(|command| first_line(command).unwrap_or_else(|| format!("no {command}")));

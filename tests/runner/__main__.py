@@ -3,10 +3,14 @@
     tests/run quick      format, linters, unit tests, a few simulator seeds; no root, no Java
     tests/run            also simulation, real servers and an ensemble on loopback, kill -9, kazoo, parity with Apache
     tests/run system     what needs root: namespaces, containers, a browser, Kerberos, packages
+    tests/run nightly    thousands of new seeds, longer faults, the system tests on the `lto` binary; needs root
     tests/run NAME ...   only these steps
+
+With the variable CI set, a skip fails the run unless tests/runner/skips.txt allows it.
 """
 
 import argparse
+import os
 import signal
 import sys
 
@@ -28,7 +32,7 @@ def main() -> int:
     workspace = cargo.workspace()
     known = steps.with_tests(workspace.tests)
     if options.list:
-        for size in steps.QUICK, steps.DEFAULT, steps.SYSTEM, *steps.GROUPS:
+        for size in *steps.SIZES, *steps.GROUPS:
             print(f"{size}:", *(step.name for step in steps.choose(known, [size])))
         return 0
     try:
@@ -37,7 +41,7 @@ def main() -> int:
         parser.error(str(error))
     for ending in signal.SIGTERM, signal.SIGHUP:
         signal.signal(ending, signal.default_int_handler)
-    report = Report(verbose=options.verbose)
+    report = Report(verbose=options.verbose, judges_skips=bool(os.environ.get("CI")))
     try:
         Run(chosen, workspace.target / "test-logs", report).run(options.jobs, " ".join(["tests/run", *options.names]))
     except KeyboardInterrupt:

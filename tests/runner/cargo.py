@@ -48,6 +48,10 @@ def build_command(tests: Iterable[str], *, optimized: bool) -> list[str]:
     return command("build", *words, *(["--config", "tests/runner/optimized.toml"] if optimized else []))
 
 
+def lto_command() -> list[str]:
+    return ["cargo", "build", "--profile", "lto", "--locked", "--no-default-features", "--message-format=json-render-diagnostics"]
+
+
 def built(output: str) -> Built:
     """What a build has made, even if a part of it failed."""
     found = Built({}, {})

@@ -1,13 +1,21 @@
 """Tells each result as it comes, and at the end what was skipped and what failed."""
 
+import re
 import threading
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from outcome import Outcome
+from outcome import Outcome, failed
 
 TAIL_LINES = 150
+FAILED_CASE = re.compile(r"^ *FAILED[: ].*|^test .* FAILED$", re.M)
+
+
+def unlisted_skips(name: str, outcome: Outcome) -> list[str]:
+    allowed = [line for line in Path(__file__).with_name("skips.txt").read_text().splitlines() if line and not line.startswith("#")]
+    reasons = outcome.reasons or ["no reason is given"] * bool(outcome.skipped)
+    return [reason for reason in reasons if not any(re.fullmatch(pattern, f"{name}: {reason}") for pattern in allowed)]
 
 
 @dataclass(frozen=True)
@@ -20,7 +28,8 @@ class Result:
 
 
 class Report:
-    def __init__(self, *, verbose: bool) -> None:
+    def __init__(self, *, verbose: bool, judges_skips: bool = False) -> None:
+        self.judges_skips = judges_skips
         self.verbose = verbose
         self.begun = time.monotonic()
         self.lock = threading.Lock()
@@ -31,6 +40,8 @@ class Report:
             print(f"[{time.monotonic() - self.begun:5.0f} s] {text}", flush=True)
 
     def add(self, result: Result, seconds: float) -> None:
+        if self.judges_skips and unlisted_skips(result.name, result.outcome):
+            result = replace(result, outcome=result.outcome + failed("a skip is not in tests/runner/skips.txt"))
         outcome = result.outcome
         word = "FAILED" if outcome.failed else "ok" if outcome.passed else "skipped"
         text = f"{word:7} {result.name} ({seconds:.0f} s): {outcome}{'; ' if outcome.remark else ''}{outcome.remark}"
@@ -49,6 +60,8 @@ class Report:
         for result in self.results:
             if result.outcome.failed:
                 print(f"FAILED: {result.name}, see {result.log}; again: {result.again}")
+                for case in FAILED_CASE.findall(result.log.read_text(errors="replace") if result.log.exists() else "")[:5]:
+                    print(f"    {case.strip()[:500]}")
         total = sum((result.outcome for result in self.results), Outcome())
         print(total, flush=True)
         return int(total.failed > 0)

@@ -13,7 +13,7 @@ from lint import INSTALLER, NEEDS_ROOT
 from outcome import Outcome
 from processes import Processes
 from report import Report, Result
-from steps import SYSTEM, Step
+from steps import QUICK, Step
 
 
 class Run:
@@ -24,7 +24,7 @@ class Run:
         self.installer = installer
         self.processes = Processes()
         self.installed: dict[str, int] = {}
-        self.built = cargo.Built({}, {})
+        self.built = self.shipped = cargo.Built({}, {})
 
     def run(self, jobs: int, again: str) -> None:
         self.logs.mkdir(parents=True, exist_ok=True)
@@ -53,19 +53,26 @@ class Run:
         tests = {test for step in self.steps for test in step.tests}
         if not tests and not any(step.needs_server for step in self.steps):
             return
+        optimized = any(QUICK not in step.sizes for step in self.steps)
+        self.built = self.compile("build", cargo.build_command(tests, optimized=optimized), again)
+        if any(step.on_lto for step in self.steps):
+            self.shipped = self.compile("build-lto", cargo.lto_command(), again)
+
+    def compile(self, name: str, command: Sequence[str], again: str) -> cargo.Built:
         self.report.say("building")
-        begun, log = time.monotonic(), self.new_log("build")
-        optimized = any(SYSTEM in step.sizes for step in self.steps)
-        code, output = self.processes.run(cargo.build_command(tests, optimized=optimized), {}, log)
-        self.built = cargo.built(output)
+        begun, log = time.monotonic(), self.new_log(name)
+        code, output = self.processes.run(command, {}, log)
         result = Outcome(passed=1) if code == 0 else outcome.failed(f"exit code {code}")
-        self.report.add(Result("build", result, again, log), time.monotonic() - begun)
+        self.report.add(Result(name, result, again, log), time.monotonic() - begun)
+        return cargo.built(output)
+
+    def server(self, step: Step) -> str | None:
+        return (self.shipped if step.on_lto else self.built).programs.get("ringkeeper")
 
     def environment(self, step: Step) -> Mapping[str, str]:
         """A binary that the caller names is tested in place of the one that was built."""
-        programs = {"RINGKEEPER_BIN": "ringkeeper", "RINGKEEPER_RECORDER": "recorder"}
-        built = {variable: self.built.programs[name] for variable, name in programs.items() if name in self.built.programs}
-        return {variable: os.environ.get(variable, path) for variable, path in built.items()} | dict(step.environment)
+        built = {"RINGKEEPER_BIN": self.server(step), "RINGKEEPER_RECORDER": self.built.programs.get("recorder")}
+        return {variable: os.environ.get(variable, path) for variable, path in built.items() if path} | dict(step.environment)
 
     def hindrance(self, step: Step) -> Outcome | None:
         for part in step.needs:
@@ -73,7 +80,7 @@ class Run:
                 return outcome.skipped(f"installing what it needs takes root: tests/lib/apache.sh {part}")
             if self.installed[part] != 0:
                 return outcome.failed(f"tests/lib/apache.sh {part} has failed")
-        if not set(step.tests) <= set(self.built.tests) or (step.needs_server and "ringkeeper" not in self.built.programs):
+        if not set(step.tests) <= set(self.built.tests) or (step.needs_server and not self.server(step)):
             return outcome.failed("it was not built")
         return None
 

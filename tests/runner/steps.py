@@ -1,12 +1,13 @@
 """The steps of each size of test. tests/README.md tells what they prove."""
 
 import os
+import random
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import cargo
 
-QUICK, DEFAULT, SYSTEM = "quick", "default", "system"
+QUICK, DEFAULT, SYSTEM, NIGHTLY = SIZES = "quick", "default", "system", "nightly"
 BOTH = (QUICK, DEFAULT)
 
 
@@ -25,6 +26,8 @@ class Step:
     wants: Sequence[str] = ()
     """Parts that are installed as well. Without them the step skips some checks by itself."""
     needs_server: bool = False
+    on_lto: bool = False
+    """Its server is the binary that is shipped."""
     must_count: bool = True
     """Without a count of cases in its output it has failed."""
 
@@ -38,8 +41,13 @@ def ensemble(name: str, size: str, options: str, needs: str) -> Step:
     return suite(name, size, f"bash tests/ensemble/run.sh --matrix short --parts {options}", f"debian venv jars39 {needs}")
 
 
+def pytest(name: str, size: str, marked: str, needs: str) -> Step:
+    python = f"{os.environ.get('RINGKEEPER_CACHE', os.path.expanduser('~/.cache/ringkeeper'))}/venv/bin/python"
+    return Step(name, [size], [[python, "-m", "pytest", "tests/servers", "-m", marked]], needs=["venv", *needs.split()], needs_server=True)
+
+
 def seeds(variable: str) -> dict[str, str]:
-    return {"RINGKEEPER_SEEDS": os.environ.get(variable, "1000")}
+    return {"RINGKEEPER_SEEDS": os.environ.get(variable, "200")}
 
 
 LOOM = ["--manifest-path", "tests/loom/Cargo.toml", "--locked", "--target-dir", "target/loom"]
@@ -47,7 +55,7 @@ RUNNER_TESTS = ["python3", "tests/runner/test_runner.py"]
 
 # Steps begin in this order, so the long ones come first.
 STEPS = [
-    ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '300')}", "system"),
+    ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '100')}", "system"),
     ensemble("ensemble", SYSTEM, "basics", "system kerberos"),
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
     suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
@@ -55,7 +63,7 @@ STEPS = [
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
-    suite("clickhouse", SYSTEM, "python3 tests/ensemble/clickhouse.py", "debian chdb"),
+    pytest("servers-system", SYSTEM, "system", "system debian jars39 chdb"),
     suite("damage", SYSTEM, "python3 tests/ensemble/damage.py", "debian"),
     suite("sick", SYSTEM, "python3 tests/ensemble/sick.py", "system debian venv jars39"),
     suite("space", SYSTEM, "python3 tests/ensemble/space.py", "system debian"),
@@ -67,7 +75,6 @@ STEPS = [
     suite("certificates", SYSTEM, "python3 tests/interop/certificates.py", "debian jars39"),
     suite("clients", SYSTEM, "python3 tests/interop/clients.py", "debian jars39 cclient"),
     suite("audit", SYSTEM, "python3 tests/interop/audit.py", "debian jars39"),
-    Step("fuzz-long", [SYSTEM], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
     Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]]),
     Step("instructions", [SYSTEM], tests=["instructions"], needs=["valgrind"]),
     Step("disk", [SYSTEM], tests=["disk"], needs=["system"]),
@@ -80,7 +87,7 @@ STEPS = [
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*RUNNER_TESTS, "Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"]),
 
-    # Fixed seeds, so that a red run means a change; tests/soak draws new ones.
+    # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
     Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
                           ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]], must_count=False),
@@ -96,7 +103,8 @@ STEPS = [
     suite("past", DEFAULT, "python3 tests/ensemble/past.py", "debian venv"),
     suite("who", DEFAULT, "python3 tests/ensemble/who.py", "debian venv jars39"),
     *(suite(name, DEFAULT, f"python3 tests/ensemble/{name}.py", "debian venv jars39")
-      for name in ["extensions", "drop_in", "unnoticed", "linearizable"]),
+      for name in ["extensions", "unnoticed", "linearizable"]),
+    pytest("servers", DEFAULT, "not system", "debian jars39"),
     Step("unit", BOTH, tests=[cargo.UNIT]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     Step("seeds", [QUICK], tests=["simulation", "cluster_simulation", "election_simulation"], arguments=["no_seed_breaks_a_promise"],
@@ -106,6 +114,18 @@ STEPS = [
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell"]),
     *(Step(test, BOTH, tests=[test]) for test in ["tidy", "links", "library"]),
     Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]]),
+]
+
+NEW_SEED = os.environ.get("RINGKEEPER_FIRST", str(random.randrange(10**6, 10**12)))
+STEPS += [
+    Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
+    *(replace(step, name=f"{step.name}-long", sizes=[NIGHTLY], arguments=["no_seed_breaks_a_promise", "--nocapture"],
+              environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
+      for step in STEPS if step.name in ("cluster", "elections", "simulation")),
+    replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
+    *(replace(step, name=f"{step.name}-lto", sizes=[NIGHTLY], on_lto=True)
+      for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
+    Step("fuzz-long", [NIGHTLY], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
 ]
 
 # These steps run a test in another way, and do not take its place.
@@ -120,13 +140,13 @@ GROUPS = {
 def with_tests(tests: Sequence[str]) -> list[Step]:
     """Each Rust test that no step runs becomes a step of the default size."""
     placed = {test for step in STEPS if step.name not in VARIANTS for test in step.tests}
-    taken = {QUICK, DEFAULT, SYSTEM, *GROUPS, *(step.name for step in STEPS)}
+    taken = {*SIZES, *GROUPS, *(step.name for step in STEPS)}
     return STEPS + [Step(f"{test}.rs" if test in taken else test, [DEFAULT], tests=[test]) for test in tests if test not in placed]
 
 
 def choose(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:
     """By sizes, groups and their own names."""
-    known = {QUICK, DEFAULT, SYSTEM, *GROUPS, *(step.name for step in steps)}
+    known = {*SIZES, *GROUPS, *(step.name for step in steps)}
     if unknown := [name for name in names if name not in known]:
         raise LookupError(f"there is no step {', '.join(unknown)}; `tests/run --list` shows them")
     wanted = {member for name in names for member in GROUPS.get(name, [name])}

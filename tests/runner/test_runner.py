@@ -15,7 +15,7 @@ import steps
 from processes import Processes
 from report import Report
 from schedule import Run
-from steps import DEFAULT, QUICK, SYSTEM, Step
+from steps import DEFAULT, NIGHTLY, QUICK, SYSTEM, Step
 
 HERE = Path(__file__).resolve().parent
 GOOD = ["echo", "it: 1 passed, 0 failed"]
@@ -57,12 +57,12 @@ class Outcomes(unittest.TestCase):
 
 
 class Runs(InFolder):
-    def last_lines(self, *chosen):
+    def last_lines(self, *chosen, judges_skips=False):
         installer = self.folder / "install"
         installer.write_text('#!/bin/sh\nexit "$1"\n')
         installer.chmod(0o755)
         with contextlib.redirect_stdout(io.StringIO()) as printed:
-            report = Report(verbose=False)
+            report = Report(verbose=False, judges_skips=judges_skips)
             Run(chosen, self.folder, report, installer).run(1, "tests/run")
             code = report.close()
         return code, printed.getvalue().split("The run took")[1].splitlines()[1:]
@@ -103,8 +103,20 @@ class Runs(InFolder):
         self.assertEqual(added, {"new": ["new"], "shell.rs": ["shell"], "server": ["server"]})
 
     def test_continuous_integration_runs_every_step(self):
-        left_out = [step.name for step in steps.STEPS if step not in steps.choose(steps.STEPS, [DEFAULT, SYSTEM])]
+        left_out = [step.name for step in steps.STEPS if step not in steps.choose(steps.STEPS, [DEFAULT, SYSTEM, NIGHTLY])]
         self.assertEqual(left_out, ["seeds"], "only a sample of the simulations belongs to the quick size alone")
+
+    def test_the_nightly_size_only_repeats_the_gate(self):
+        known = steps.with_tests(["fuzz"])
+        gate = {step.name for step in steps.choose(known, [DEFAULT, SYSTEM])}
+        self.assertEqual([step.name for step in steps.choose(known, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
+                         ["first-command"])
+
+    def test_only_a_listed_skip_passes_continuous_integration(self):
+        listed = "SKIPPED: advisories: the database cannot be reached from here"
+        for name, line, due in (("dependencies", listed, 0), ("other", listed, 1), ("dependencies", "SKIPPED: licences: no tool", 1),
+                                ("dependencies", "it: 1 passed, 0 failed, 1 skipped", 1)):
+            self.assertEqual(self.last_lines(Step(name, [], [["echo", line]]), judges_skips=True)[0], due, line)
 
     def test_the_quick_size_installs_nothing_but_linters(self):
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [QUICK]) if step.needs], [])
