@@ -306,10 +306,7 @@ impl ClientChecker {
         self.see_zxid(reply.zxid, context)?;
         let zxid = reply.zxid;
         if zxid < asked.floor_here {
-            return Err(format!(
-                "an old answer: this server had shown {:#x} before the question (invariant 61)",
-                asked.floor_here
-            ));
+            return Err(format!("this server had shown {:#x} before the question (invariant 61)", asked.floor_here));
         }
         self.advance(context.model, zxid);
         if let Some((at, event)) = self.expected.front() {
