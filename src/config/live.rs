@@ -127,6 +127,12 @@ impl Config {
     }
 
     #[doc(hidden)]
+    pub fn leader_timeout_ms(&self) -> u64 {
+        let ms = super::value::parse_long(self.value("ringkeeper.leaderTimeoutMs")).and_then(|ms| ms.try_into().ok());
+        ms.unwrap_or(ringkeeper_wire::base::limits::LEADER_TIMEOUT_MS)
+    }
+
+    #[doc(hidden)]
     pub fn has_linearizable_reads(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
     }

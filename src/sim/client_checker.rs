@@ -217,7 +217,7 @@ impl ClientChecker {
         }
         if hello.last_zxid_seen > context.applied.1 {
             return Err(format!(
-                "a client that saw {:#x} was let in at {:#x}",
+                "a client that saw {:#x} was let in at {:#x} (invariant 4)",
                 hello.last_zxid_seen, context.applied.1
             ));
         }

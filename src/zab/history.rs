@@ -14,6 +14,8 @@ pub struct History {
     records: VecDeque<(Zxid, Bytes)>,
     /// The last committed transaction, also when none is kept.
     last: Zxid,
+    /// The latest changes of the epoch: the last transaction before each, and the first behind it.
+    seams: VecDeque<(Zxid, Zxid)>,
     count_max: usize,
     bytes: usize,
     bytes_max: usize,
@@ -22,6 +24,8 @@ pub struct History {
 /// Bytes of records kept at most, whatever their count: a thousand large writes must not cost a gigabyte.
 const BYTES_MAX: usize = 64 << 20;
 const BYTES_MIN: usize = 4 << 20;
+
+const SEAMS_MAX: usize = 16;
 
 /// How a learner gets from its last transaction to ours (spec: quorum 8.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,7 +47,14 @@ pub enum Plan {
 impl History {
     /// An empty history of a state at `last`. `count_max`: `commitLogCount`, at least 500.
     pub fn new(last: Zxid, count_max: usize) -> History {
-        History { records: VecDeque::new(), last, count_max: count_max.max(500), bytes: 0, bytes_max: BYTES_MAX }
+        History {
+            records: VecDeque::new(),
+            last,
+            seams: VecDeque::new(),
+            count_max: count_max.max(500),
+            bytes: 0,
+            bytes_max: BYTES_MAX,
+        }
     }
 
     /// A server with little memory keeps fewer bytes.
@@ -68,6 +79,10 @@ impl History {
         if !self.last.is_proposed_before(zxid) {
             self.restart(Zxid(zxid.0 - 1));
         }
+        if self.last.epoch() != zxid.epoch() {
+            self.seams.truncate(SEAMS_MAX - 1);
+            self.seams.push_front((self.last, zxid));
+        }
         self.bytes += record.len();
         self.records.push_back((zxid, record));
         self.last = zxid;
@@ -84,6 +99,7 @@ impl History {
     /// Another state has taken the place of this one (TRUNC, SNAP): the cache is emptied.
     pub fn restart(&mut self, last: Zxid) {
         self.records.clear();
+        self.seams.clear();
         self.bytes = 0;
         self.last = last;
     }
@@ -135,6 +151,15 @@ impl History {
             Some(before) if found.epoch() == peer.epoch() => self.trunc_to(peer, before),
             _ => Plan::Snap,
         }
+    }
+
+    /// Where a learner's history leaves this one, if it ends with proposals that a later epoch has dropped. A ringkeeper
+    /// can be told to cut there: if it lacks that transaction, it asks for a snapshot.
+    #[doc(hidden)]
+    pub fn fork_of(&self, peer: Zxid) -> Option<Zxid> {
+        let mut seams = self.seams.iter().copied().chain([(self.last, Zxid(i64::MAX))]);
+        let (before, _) = seams.find(|(before, after)| *before < peer && peer < *after)?;
+        (before.counter() != 0 && peer.counter() != 0).then_some(before)
     }
 
     /// TRUNC never crosses an epoch, because an Apache learner exits on such a TRUNC. Nor does it name the start of an

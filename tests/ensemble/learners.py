@@ -98,8 +98,10 @@ def diff_from_disk(apache):
             sent = behind(cluster, member, 3000, b"x" * 50)
             expect(sent == (1, 0), f"{member}, 3000 writes behind, cost {sent} DIFFs and SNAPs")
         for member in learners[-2:]:
-            sent = behind(cluster, member, 3000, b"x" * 1000)
-            expect(sent == (0, 1), f"{member}, 3 MB behind, cost {sent} DIFFs and SNAPs")
+            # A ringkeeper gets up to 16 MiB from the journal.
+            size = 8000 if member.kind == RK else 1000
+            sent = behind(cluster, member, 3000, b"x" * size)
+            expect(sent == (0, 1), f"{member}, {3 * size} kB behind, cost {sent} DIFFs and SNAPs")
         cluster.check_same()
 
 

@@ -164,6 +164,12 @@ impl Replica {
         self.member.iter_mut().for_each(|member| member.election_hold.hold_ms = hold_ms);
     }
 
+    /// `ringkeeper.leaderTimeoutMs`.
+    #[doc(hidden)]
+    pub fn set_leader_timeout(&mut self, timeout_ms: u64) {
+        self.member.iter_mut().for_each(|member| member.false_alarms.configured_ms = timeout_ms);
+    }
+
     /// Whether a snapshot also waits until the journal has grown by about the size of the last one, as it does unless
     /// `snapCount` is set.
     #[doc(hidden)]

@@ -116,6 +116,8 @@ pub struct Shard {
     withheld_flags: KeeperFlags,
     /// The connections whose reads must learn of every change; see `wider_reads.rs`.
     pending_reads: BTreeSet<ConnId>,
+    /// Earlier trees, on which pending reads finish.
+    retired_trees: Vec<Tree>,
     /// The xids of the SASL requests whose tokens the Kerberos library is checking.
     pending_logins: BTreeMap<ConnId, Xid>,
     /// Connections to look at when their output is flushed: their queue waits for room in the output, or `slow.rs`
@@ -201,6 +203,7 @@ impl Shard {
             has_keeper_writes: false,
             withheld_flags: KeeperFlags::default(),
             pending_reads: BTreeSet::new(),
+            retired_trees: Vec::new(),
             pending_logins: BTreeMap::new(),
             blocked: BTreeSet::new(),
             budget: TurnBudget::new(settings.visit_nanos, settings.turn_nanos),
@@ -280,6 +283,10 @@ impl Shard {
             ToShard::Lease(lease) => self.on_lease(lease),
             ToShard::Opened { conn, timeout_ms } => self.on_opened(conn, timeout_ms),
             ToShard::KeeperWrites(are_on) => self.has_keeper_writes = are_on,
+            // Clients have stayed through a cut of the history, so the new tree is equal to the old one.
+            ToShard::Reset(past) if self.service == Service::Everybody && past.zxid == self.applied => {
+                self.swap_tree(past.tree)
+            }
             ToShard::Reset(past) => {
                 std::mem::take(&mut self.pending_reads).into_iter().for_each(|conn| self.close(conn, out));
                 (self.tree, self.applied) = (past.tree, past.zxid);
@@ -335,6 +342,7 @@ impl Shard {
     /// Time passes; called every [`Shard::TICK_MS`] or so, after every readable socket was read.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.tick_lease(now, out);
+        self.drop_retired_trees();
         self.report_touches(now.mono, out);
         self.sweep(now, out);
         self.ask_for_waiting_surveys(now, out);

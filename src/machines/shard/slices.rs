@@ -16,6 +16,10 @@ use super::watches::PendingWatches;
 use super::wider_reads::PendingRead;
 use super::{Effects, Shard, mark_dirty};
 
+/// A slice of a list ends at this length, which is checked after so many names.
+const SLICE_BYTES: usize = 1 << 20;
+const NAMES_AT_ONCE: usize = 16;
+
 /// A request that takes several turns. The connection's next requests wait for it.
 #[derive(Debug)]
 pub(super) enum Sliced {
@@ -116,16 +120,18 @@ impl Shard {
         if reply.is_empty() {
             reply.resize(COUNT_END, 0);
         }
-        let mut seen = 0;
-        let has_more = listing.next(self.settings.entries_at_once, |name| {
-            seen += 1;
-            if name.starts_with(&**prefix) {
-                *count += 1;
-                *name_bytes += name.len();
-                Writer(reply).string(name);
-            }
-        });
-        self.budget.charge(seen as Cost * ENTRY);
+        let (mut seen, mut has_more, start) = (0, true, reply.len());
+        while has_more && seen < self.settings.entries_at_once && reply.len() - start < SLICE_BYTES {
+            has_more = listing.next(NAMES_AT_ONCE.min(self.settings.entries_at_once - seen), |name| {
+                seen += 1;
+                if name.starts_with(&**prefix) {
+                    *count += 1;
+                    *name_bytes += name.len();
+                    Writer(reply).string(name);
+                }
+            });
+        }
+        self.budget.charge((seen as Cost * ENTRY).max(budget::bytes(reply.len() - start)));
         if has_more {
             return Some(Sliced::List(list));
         }

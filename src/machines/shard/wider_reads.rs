@@ -4,7 +4,7 @@
 //! size is bounded by the memory for clients, because ClickHouse puts all reads of a step into one request.
 
 use ringkeeper_state::mail::metrics::Limit;
-use ringkeeper_state::tree::{Change, ReadPoint, acl};
+use ringkeeper_state::tree::{Change, ReadPoint, Tree, acl};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, announced};
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
@@ -30,6 +30,8 @@ pub struct PendingRead {
     /// That of a multiRead.
     record: Vec<u8>,
     point: ReadPoint,
+    /// Its tree among the shard's `retired_trees`, if it is not the present one.
+    retired: Option<usize>,
     pub progress: Progress,
 }
 
@@ -139,7 +141,7 @@ impl Shard {
 
     fn new_read(&self, meta: &RequestMeta, stage: Stage) -> PendingRead {
         let (point, progress) = (ReadPoint::default(), Progress::new(stage));
-        PendingRead { meta: *meta, zxid: self.applied, record: Vec::new(), point, progress }
+        PendingRead { meta: *meta, zxid: self.applied, record: Vec::new(), point, retired: None, progress }
     }
 
     fn begin_read(&mut self, conn: ConnId, read: PendingRead, source: Source<'_>, now: Now, out: &mut Effects) {
@@ -169,7 +171,8 @@ impl Shard {
         out: &mut Effects,
     ) -> Option<Sliced> {
         let announcements = self.announcements();
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, .. } = self;
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, retired_trees, .. } = self;
+        let tree = read.retired.map_or(&*tree, |at| &retired_trees[at]);
         let c = conns.get(conn)?;
         let flags_read = c.extras.flags_read();
         let mut reading = Reading {
@@ -308,7 +311,9 @@ impl Shard {
     #[inline(never)]
     pub(super) fn apply_change_beside_reads(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
         for conn in &self.pending_reads {
-            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {
+            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut())
+                && read.retired.is_none()
+            {
                 read.point.before_change(&self.tree, change);
             }
         }
@@ -329,6 +334,23 @@ impl Shard {
                 read.progress.events.on_changed(kind, node.path(), zxid, may_read);
                 self.conns.recount(*conn);
             }
+        }
+    }
+
+    /// Goes on with an equal tree. Pending reads know the slots of the old one, and finish there.
+    pub(super) fn swap_tree(&mut self, tree: Tree) {
+        self.retired_trees.push(std::mem::replace(&mut self.tree, tree));
+        for conn in &self.pending_reads {
+            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {
+                read.retired.get_or_insert(self.retired_trees.len() - 1);
+            }
+        }
+    }
+
+    pub(super) fn drop_retired_trees(&mut self) {
+        let mut sliced = self.pending_reads.iter().filter_map(|conn| self.conns.get(*conn)?.sliced.as_deref());
+        if !sliced.any(|it| matches!(it, Sliced::Read(read) if read.retired.is_some())) {
+            self.retired_trees.clear();
         }
     }
 }

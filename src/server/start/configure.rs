@@ -250,6 +250,7 @@ fn boot(
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     booted.replica.purge_when_full(config.journal.purge_when_full);
     booted.replica.hold_clients_for(config.election_hold_ms());
+    booted.replica.set_leader_timeout(config.leader_timeout_ms());
     booted.replica.snapshot_by_bytes(config.snapshots_by_bytes());
     booted.replica.begin_with_room(
         SpaceMeter::new(dirs.clone()).carry_out(Default::default()),

@@ -28,6 +28,9 @@ impl<M: Machine> Cluster<M> {
             Err(error) => return self.refused(member, &error),
         };
         self.show_room(member, &mut booted);
+        if let (0, Some(timeout_ms), Some(replica)) = (member, self.plan.leader_timeout_ms, booted.machine.replica()) {
+            replica.set_leader_timeout(timeout_ms);
+        }
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;

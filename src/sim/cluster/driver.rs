@@ -185,7 +185,8 @@ impl<M: Machine> Cluster<M> {
     fn reload(&mut self, member: usize, what: Reload) {
         self.note(|| format!("member {member}: reload {what:?}"));
         let order = self.members[member].server.as_ref().and_then(|server| server.machine.reload_order(what));
-        let latency = self.disk_latency(member) + self.disk_rng.below(self.plan.tick_ms as u64 * 1000);
+        let latency = self.disk_latency(member)
+            + self.plan.reload_us.unwrap_or_else(|| self.disk_rng.below(self.plan.tick_ms as u64 * 1000));
         order
             .into_iter()
             .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));
@@ -235,7 +236,8 @@ impl<M: Machine> Cluster<M> {
 
     pub(super) fn stall_left(&self, member: usize) -> u64 {
         let faults = &self.members[member].faults;
-        faults.stalled_until.saturating_sub(self.now) + faults.slow_us
+        let spell_us = faults.slow_spell.filter(|(_, until)| self.now < *until).map_or(0, |(micros, _)| micros);
+        faults.stalled_until.saturating_sub(self.now) + faults.slow_us + spell_us
     }
 
     fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {

@@ -48,6 +48,13 @@ impl<M: Machine> Cluster<M> {
             let stop = if self.rng.chance(250) { Stop::PowerCut } else { Stop::Kill };
             self.lose_leader(stop)?;
             if deaths >= DEATHS.start && self.summary.kept_connections > 0 {
+                for _ in 0..if self.plan.repeats { 3 } else { 1 } {
+                    self.await_service()?;
+                    // A leader synchronizes a learner once a second at most.
+                    self.run_until(self.now + 500_000)?;
+                    self.settle_steady_clients()?;
+                    self.must_ride_out_any()?;
+                }
                 self.liveness.began = Some(self.now);
                 return self.must_agree();
             }
@@ -88,7 +95,7 @@ impl<M: Machine> Cluster<M> {
         } else {
             Vec::new()
         };
-        let links = self.put_requests_in_flight(reign.member)?;
+        let links = self.put_requests_in_flight(Some(reign.member))?;
         let (killed_at, resets) = (self.now, self.reset_counts());
         self.stop_member(reign.member, stop);
         self.unblock(&cut);
@@ -96,11 +103,11 @@ impl<M: Machine> Cluster<M> {
         self.schedule_in(down, WorldEvent::Boot { member: reign.member });
         self.must_follow(epoch, self.plan.fail_over_us())
             .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
-        let is_quick = self.now < killed_at + if self.plan.only_elections { STEADY_US } else { QUICK_US };
+        let quick_us = if self.plan.only_elections { STEADY_US } else { QUICK_US };
+        let is_quick = self.now < killed_at + quick_us;
         self.run_until(self.now + 100_000)?;
         // An observer may come later than the voters, and a long pipeline takes several commits.
-        while self.plan.only_elections
-            && self.now < killed_at + 2 * STEADY_US
+        while self.now < killed_at + 2 * quick_us
             && links.iter().any(|(id, _)| self.unanswered(*id, killed_at).is_some())
         {
             self.run_until(self.now + 20_000)?;
@@ -115,14 +122,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The oldest request of an open connection, if it was sent by then.
-    fn unanswered(&self, id: u64, sent_by: u64) -> Option<&Asked> {
+    pub(super) fn unanswered(&self, id: u64, sent_by: u64) -> Option<&Asked> {
         let link = self.connections.get(&id).map(|it| &it.link).filter(|link| link.at_server)?;
         link.checker.asked.front().filter(|asked| asked.at <= sent_by)
     }
 
-    /// Each client of another member sends writes, syncs and reads, and the leader gets as far as it does. Returns
+    /// Each client of a surviving member sends writes, syncs and reads, and the leader gets as far as it does. Returns
     /// those connections with their members, if their sessions are long enough to wait for an election.
-    fn put_requests_in_flight(&mut self, leader: usize) -> Result<Vec<(u64, usize)>, String> {
+    pub(super) fn put_requests_in_flight(&mut self, dying: Option<usize>) -> Result<Vec<(u64, usize)>, String> {
         let mut links = Vec::new();
         for number in 0..self.clients.len() {
             let client = &self.clients[number];
@@ -130,7 +137,7 @@ impl<M: Machine> Cluster<M> {
                 continue;
             };
             let (link, member) = (&connection.link, connection.member);
-            if client.state != ClientState::Up || client.closing || member == leader {
+            if client.state != ClientState::Up || client.closing || Some(member) == dying {
                 continue;
             }
             let opened_ms = self.history.commits.model.session(client.session).unwrap_or(i32::MAX);

@@ -45,6 +45,7 @@ impl<M: Machine> Cluster<M> {
                 self.note(|| "the lights go out".into());
             }
             11 if plan.filled_disks => self.fill_disk(member),
+            7..=9 if plan.repeats && M::SPEAKS_ZAB && !plan.is_standalone() => self.begin_series(),
             12 if plan.hostile_clients => return self.connect_hostile_client(member),
             13 if plan.bad_network => {
                 let client = self.rng.index(self.clients.len());

@@ -38,6 +38,7 @@ pub struct LeaderOutput {
     pub commits: bool,
     /// The learner begins to take over a history.
     pub begins_sync: bool,
+    pub sends_snapshot: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -110,6 +111,7 @@ impl PeerLinkChecker {
             let shown = |why| format!("packet {} of {:#x} from a leader: {why}", packet.kind, packet.zxid);
             news.expired.extend(ends.map_err(shown)?);
             news.commits |= matches!(packet.kind, COMMIT | INFORM);
+            news.sends_snapshot |= packet.kind == SNAP;
             news.begins_sync |= matches!(packet.kind, DIFF | TRUNC | SNAP);
             if history.proposal_count() > before {
                 news.proposed.extend(packet.data);
@@ -132,11 +134,12 @@ impl PeerLinkChecker {
             LEADER_INFO if self.phase == SyncPhase::Greeted => {
                 self.epoch = epoch_of(zxid);
                 self.phase = SyncPhase::Told;
+            }
+            DIFF | TRUNC | SNAP if self.phase == SyncPhase::Promised => {
+                // LEADERINFO only asks for a promise. From here on the leader counts on its own.
                 if leader.accepted.is_none_or(|accepted| accepted < self.epoch) {
                     return Err(format!("its own disk has accepted {:?} (invariants 23, 33)", leader.accepted));
                 }
-            }
-            DIFF | TRUNC | SNAP if self.phase == SyncPhase::Promised => {
                 self.phase = SyncPhase::Syncing;
                 if packet.kind != DIFF {
                     self.tail = zxid;

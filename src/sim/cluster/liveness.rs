@@ -253,11 +253,13 @@ impl<M: Machine> Cluster<M> {
         let last = self.history.reigns.values().next_back();
         let has_begun = last.is_some_and(|reign| reign.member == member && reign.established);
         let server = self.members[member].server.as_ref();
-        server.is_some_and(|server| server.serving.everybody || server.machine.leads() && has_begun)
+        server.is_some_and(|server| {
+            server.serving.everybody && !server.machine.lacks_leader() || server.machine.leads() && has_begun
+        })
     }
 
     /// A running member that does not lead.
-    fn pick_learner(&mut self) -> Option<usize> {
+    pub(super) fn pick_learner(&mut self) -> Option<usize> {
         let leader = self.history.reigns.values().next_back()?.member;
         let learners: Vec<usize> = self.present().into_iter().filter(|member| *member != leader).collect();
         (!learners.is_empty()).then(|| *self.rng.pick(&learners))
@@ -447,6 +449,9 @@ impl<M: Machine> Cluster<M> {
     fn must_expire_all(&mut self) -> Result<(), String> {
         for client in 0..self.clients.len() {
             self.leave(client);
+        }
+        if self.plan.repeats && self.history.has_leaders {
+            self.must_expire_beside_flapping()?;
         }
         let longest = 20 * self.plan.tick_ms as u64 * 1000;
         let end = self.now + longest * 2 + self.plan.election_us();

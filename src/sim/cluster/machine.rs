@@ -77,6 +77,10 @@ pub trait Machine: Sized {
     fn leads(&self) -> bool {
         false
     }
+    /// Whether it is between two epochs, perhaps with clients that wait.
+    fn lacks_leader(&self) -> bool {
+        false
+    }
     /// Whether it tells an operator that this follower is in step.
     fn counts_on(&mut self, _: ServerId, _: Now) -> bool {
         false
@@ -219,6 +223,10 @@ impl Machine for Replica {
 
     fn leads(&self) -> bool {
         Replica::leads(self)
+    }
+
+    fn lacks_leader(&self) -> bool {
+        self.leader().is_none()
     }
 
     fn counts_on(&mut self, follower: ServerId, now: Now) -> bool {

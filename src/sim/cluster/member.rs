@@ -131,6 +131,8 @@ pub struct PendingFaults {
     pub stalled_until: u64,
     /// The additional latency of each request to its disk.
     pub slow_us: u64,
+    /// The same for a while, and until when.
+    pub(super) slow_spell: Option<(u64, u64)>,
     /// When a hostile peer last connected to a leader with this member's id.
     pub impersonated_at: Option<u64>,
 }
@@ -180,6 +182,9 @@ pub struct Member<M> {
     pub has_started: bool,
     /// Its machine has no power, so connections to it are not even refused.
     pub is_powered_off: bool,
+    /// Until then its quorum port refuses connections.
+    pub(super) closed_until: u64,
+    pub(super) snapshots_received: u64,
 }
 
 impl<M> Member<M> {
@@ -211,6 +216,8 @@ impl<M> Member<M> {
             since: 0,
             has_started: false,
             is_powered_off: false,
+            closed_until: 0,
+            snapshots_received: 0,
         }
     }
 

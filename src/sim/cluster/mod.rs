@@ -36,6 +36,7 @@ mod file_faults;
 #[cfg(test)]
 mod flood;
 mod full_disks;
+mod hiccups;
 mod history;
 mod hostile_clients;
 mod hostile_peer;

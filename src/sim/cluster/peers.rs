@@ -44,7 +44,8 @@ impl<M: Machine> Cluster<M> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| port == PeerPort::Quorum) else {
             return true;
         };
-        number == server.lists.as_ref().map_or(QUORUM_PORT, |lists| lists.own.addresses[0].quorum_port)
+        self.now >= self.members[member].closed_until
+            && number == server.lists.as_ref().map_or(QUORUM_PORT, |lists| lists.own.addresses[0].quorum_port)
     }
 
     pub(super) fn dial(
@@ -160,6 +161,7 @@ impl<M: Machine> Cluster<M> {
                     self.check_proposal(member, &body)?;
                 }
                 self.ended(news.expired)?;
+                self.members[learner].snapshots_received += u64::from(news.sends_snapshot);
                 if news.begins_sync {
                     self.target_fault(learner);
                     self.target_fault(member);

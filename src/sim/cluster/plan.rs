@@ -137,6 +137,12 @@ pub struct Plan {
     pub shares_byte: bool,
     /// The only fault is the death of leaders.
     pub(crate) only_elections: bool,
+    /// Crash loops, and pauses, cuts and slow disks that come again and again.
+    pub(crate) repeats: bool,
+    /// `ringkeeper.leaderTimeoutMs` of the first member. The others have the default.
+    pub(crate) leader_timeout_ms: Option<u64>,
+    /// How long it takes to read the disk again; `None`: up to a tick.
+    pub(crate) reload_us: Option<u64>,
     /// A scenario says what clients do.
     pub(crate) is_scripted: bool,
 }
@@ -195,6 +201,7 @@ impl Plan {
     pub(super) fn draw_elections(rng: &mut Rng) -> Plan {
         Plan {
             only_elections: true,
+            reload_us: Some(rng.below(100_000)),
             client_count: rng.between(3, 6) as usize,
             tick_ms: *rng.pick(&[400, 2_000]),
             sync_limit: 5,
@@ -301,6 +308,9 @@ impl Plan {
             vote_again_ms: *rng.pick(&[2_000, 60_000]),
             shares_byte: rng.chance(200),
             only_elections: false,
+            repeats: rng.chance(400),
+            leader_timeout_ms: rng.chance(200).then(|| rng.between(200, 450)),
+            reload_us: None,
             is_scripted: false,
         }
     }

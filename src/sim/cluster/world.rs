@@ -11,6 +11,7 @@ use ringkeeper_wire::base::LinkId;
 use super::Summary;
 use super::ended_sessions::AwaitedEnd;
 use super::expiry::ExpiryChecker;
+use super::hiccups::Series;
 use super::history::History;
 use super::hostile_peer::HostilePeer;
 use super::leases::{Belief, Expiries};
@@ -102,6 +103,7 @@ pub enum WorldEvent {
         client: usize,
     },
     Chaos,
+    Repeats(Series),
     Operator,
     /// The operator ends a session.
     EndSession,
@@ -413,6 +415,10 @@ impl<M: Machine> Cluster<M> {
             WorldEvent::Operator => self.operate(),
             WorldEvent::EndSession => self.end_a_session(),
             WorldEvent::SharedSession => self.use_shared_session(),
+            WorldEvent::Repeats(series) => {
+                self.continue_series(series);
+                Ok(())
+            }
             WorldEvent::Chaos => self.chaos(),
             WorldEvent::HostilePeer => self.hostile_acts(),
             WorldEvent::HostileSends { member, link, bytes } => self.hostile_sends(member, link, &bytes),

@@ -42,6 +42,8 @@ struct TrackedSession {
     /// `None` once it is closing.
     deadline: Option<Deadline>,
     last_seen: Instant,
+    /// When another member has last reported a touch.
+    vouched: Instant,
     owner: Option<Owner>,
 }
 
@@ -83,6 +85,7 @@ impl SessionTable {
                 reported_timeout_ms: 0,
                 deadline: Some(deadline),
                 last_seen: now,
+                vouched: now,
                 owner,
             },
         );
@@ -184,6 +187,7 @@ impl SessionTable {
     /// and the session expires early.
     pub fn vouch(&mut self, id: SessionId, seen: Instant, timeout_ms: Option<i32>) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
+        session.vouched = session.vouched.max(seen);
         session.reported_timeout_ms = timeout_ms.unwrap_or(session.reported_timeout_ms);
         let timeout_ms = timeout_ms.unwrap_or(session.live_timeout_ms.max(session.reported_timeout_ms));
         self.extend(id, self.deadline(seen, timeout_ms));
@@ -277,13 +281,28 @@ impl SessionTable {
         now: Instant,
         in_doubt: impl Fn(Option<Owner>, u64) -> bool,
     ) {
+        self.postpone_each(read_through, now, |table, id| {
+            in_doubt(table.owner(id), table.longest_timeout_ms(id).unwrap_or(0).max(0) as u64)
+        });
+    }
+
+    /// The session's last sign of life, here or at another member (awake time).
+    #[doc(hidden)]
+    pub fn last_touch(&self, id: SessionId) -> Option<Instant> {
+        self.sessions.get(&id).map(|session| session.last_seen.max(session.vouched))
+    }
+
+    /// As [`SessionTable::postpone_expiry`]; `in_doubt` looks the session up.
+    #[doc(hidden)]
+    pub fn postpone_each(
+        &mut self,
+        read_through: Instant,
+        now: Instant,
+        in_doubt: impl Fn(&SessionTable, SessionId) -> bool,
+    ) {
         let due =
             self.buckets.iter().take_while(|(end, _)| end.get() <= read_through.millis()).flat_map(|(_, ids)| ids);
-        let is_held = |id: &SessionId| {
-            let session = &self.sessions[id];
-            in_doubt(session.owner, session.live_timeout_ms.max(session.reported_timeout_ms).max(0) as u64)
-        };
-        for id in due.copied().filter(is_held).collect::<Vec<_>>() {
+        for id in due.copied().filter(|id| in_doubt(self, *id)).collect::<Vec<_>>() {
             self.extend(id, self.deadline(now, 0));
         }
     }

@@ -179,7 +179,7 @@ pub struct ConnId {
 }
 
 /// The connection that a request came from, and that gets the answer.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Origin {
     pub shard: ShardId,
     pub conn: ConnId,

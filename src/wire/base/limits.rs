@@ -139,9 +139,13 @@ pub const ENTRIES_AT_ONCE: usize = 4096;
 #[doc(hidden)]
 pub const PAGE_ENTRIES_MAX: usize = 10_000;
 
-/// The default of `ringkeeper.electionHoldMs`: enough for an election that an Apache member wins.
+/// The default of `ringkeeper.electionHoldMs`: as long as the lease of a session of 30 s.
 #[doc(hidden)]
-pub const ELECTION_HOLD_MS: u64 = 2_000;
+pub const ELECTION_HOLD_MS: u64 = 10_000;
+
+/// The default of `ringkeeper.leaderTimeoutMs`: long for a quiet machine.
+#[doc(hidden)]
+pub const LEADER_TIMEOUT_MS: u64 = 350;
 
 /// A multiRead or one of Keeper's lists, with its reply, however much memory the clients have. Beyond it the request
 /// fails. A frame's length cannot say much more.

@@ -26,10 +26,17 @@ pub struct Terms {
     pub has_keeper_writes: bool,
     /// In a question: the operator wants this learner to lead.
     pub asks_to_lead: bool,
+    /// In a question: the learner itself lets a handshake wait for the commit of its move.
+    pub awaits_moves: bool,
+    /// In an answer: a learner may return to this epoch with its clients.
+    pub takes_back: bool,
 }
 
 const QUESTION_BYTES: usize = 12;
 const ANSWER_BYTES: usize = 9;
+/// The age and two flags come before the stamp, the other flags behind it.
+const HEAD_BYTES: usize = 6;
+const FLAGS: usize = 5;
 
 impl Terms {
     pub fn question(self) -> Packet {
@@ -40,6 +47,22 @@ impl Terms {
         self.behind(&Revalidated { session: SessionId::NONE, valid: false }.encode())
     }
 
+    /// An answer that names all sessions to which `is_behind_expiry` applies.
+    #[doc(hidden)]
+    pub fn answer_naming(self, expiring: impl Iterator<Item = SessionId>) -> Packet {
+        let mut data = self.answer().data.unwrap_or_default().to_vec();
+        data.extend(expiring.flat_map(|session| session.0.to_be_bytes()));
+        Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
+    }
+
+    /// The sessions of [`Terms::answer_naming`].
+    #[doc(hidden)]
+    pub fn expiring_in(answer: &[u8]) -> Vec<SessionId> {
+        let (_, flags) = Stamp::cut(answer.get(ANSWER_BYTES + HEAD_BYTES..).unwrap_or_default());
+        let (ids, _) = flags.get(FLAGS..).unwrap_or_default().as_chunks();
+        ids.iter().map(|id| SessionId(i64::from_be_bytes(*id))).collect()
+    }
+
     fn behind(self, usual: &[u8]) -> Packet {
         let mut data = usual.to_vec();
         let w = &mut Writer(&mut data);
@@ -47,7 +70,10 @@ impl Terms {
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
-        data.extend([self.logs_moves, self.has_keeper_writes, self.asks_to_lead].map(u8::from));
+        data.extend(
+            [self.logs_moves, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.takes_back]
+                .map(u8::from),
+        );
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -64,8 +90,19 @@ impl Terms {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
         let (Stamp { identity, .. }, flags) = Stamp::cut(r.rest());
-        let [logs_moves, has_keeper_writes, asks_to_lead] = std::array::from_fn(|at| flags.get(at) == Some(&1));
-        Some(Terms { age_ms, is_mixed, is_behind_expiry, identity, logs_moves, has_keeper_writes, asks_to_lead })
+        let [logs_moves, has_keeper_writes, asks_to_lead, awaits_moves, takes_back]: [bool; FLAGS] =
+            std::array::from_fn(|at| flags.get(at) == Some(&1));
+        Some(Terms {
+            age_ms,
+            is_mixed,
+            is_behind_expiry,
+            identity,
+            logs_moves,
+            has_keeper_writes,
+            asks_to_lead,
+            awaits_moves,
+            takes_back,
+        })
     }
 }
 

@@ -37,6 +37,7 @@ impl Leader {
     pub fn follow(&mut self, link: LinkId, committed: Zxid, proposed: Zxid, config: &str, out: &mut Vec<LeaderEffect>) {
         let Some(learner) = self.learners.get_mut(link) else { return };
         learner.synced_through = committed;
+        learner.holds_through = learner.holds_through.and(Some(self.last_proposed));
         learner.stage = LinkStage::Syncing;
         if !learner.observes {
             let missing: Vec<Bytes> = self

@@ -3,6 +3,8 @@
 
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
+use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, EPOCH_MAX, Leader, LeaderEffect, LeaderStage};
 use crate::learners::{LearnerFault, LearnerRole, LinkStage, MasterEffect};
@@ -10,6 +12,8 @@ use crate::learners::{LearnerFault, LearnerRole, LinkStage, MasterEffect};
 /// How far a voter's acceptedEpoch may be above that of the elected server. More is a mistake or an attack, because so
 /// many elections do not fail in a row. A few such jumps would use up all epochs, and no member could ever start again.
 pub const EPOCH_JUMP_MAX: i64 = 1 << 20;
+
+const SLOW_PROMISE_MS: u64 = 100;
 
 impl Leader {
     /// FOLLOWERINFO or OBSERVERINFO.
@@ -39,12 +43,16 @@ impl Leader {
         }
         let observes = packet.kind == PacketKind::ObserverInfo;
         self.learners.identify(link, info.server, LearnerRole { is_listed, votes, observes })?;
+        if let (Some(learner), Some(data)) = (self.learners.get_mut(link), &packet.data) {
+            learner.holds_through = data.ends_with(HOLDS_CLIENTS).then_some(self.last_proposed);
+            learner.is_stamped = Stamp::of_info(data).identity.is_some() || learner.holds_through.is_some();
+        }
         let is_fixed = self.is_announced || self.stage > LeaderStage::Gathering;
         if votes && is_fixed {
             self.highest_late_promise = self.highest_late_promise.max(accepted);
         }
         if self.stage > LeaderStage::Promising {
-            self.learners.send_leader_info(link, self.epoch, out);
+            self.inform_waiting(now, out);
         } else if self.stage == LeaderStage::Gathering {
             // Only voters raise the epoch: an observer has never promised more than some voter has asked for.
             if votes && !is_fixed {
@@ -113,10 +121,32 @@ impl Leader {
         }
         self.enter(LeaderStage::Acking, now);
         self.promised.insert(self.me);
+        self.inform_waiting(now, out);
+        self.count_promises(now, out);
+    }
+
+    fn inform_waiting(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         for link in self.learners.at(LinkStage::Waiting) {
+            self.learners.get_mut(link).into_iter().for_each(|learner| learner.informed_at = now);
             self.learners.send_leader_info(link, self.epoch, out);
         }
-        self.count_promises(now, out);
+    }
+
+    /// If our own promise is slow, the learners write theirs meanwhile. They are counted only when ours is durable.
+    pub(super) fn inform_early(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
+        if self.stage == LeaderStage::Promising
+            && now.millis_since(self.stage_since) >= SLOW_PROMISE_MS
+            && mark("promises are written side by side")
+        {
+            self.inform_waiting(now, out);
+        }
+    }
+
+    /// Whether a quorum without this server has disks that are at least twice as fast as one that takes `own_ms`.
+    #[doc(hidden)]
+    pub fn has_faster_quorum(&self, own_ms: u64) -> bool {
+        let faster = || self.learners.iter().filter(|(_, link)| link.promise_ms.is_some_and(|ms| ms < own_ms / 2));
+        self.views.active.has_quorum_of(|id| faster().any(|(_, link)| link.server == id))
     }
 
     pub(super) fn on_ack_epoch(
@@ -131,6 +161,7 @@ impl Leader {
         let has_promised_before = current == AckEpoch::PROMISED_BEFORE;
         let Some(learner) = self.learners.get_mut(link) else { return Ok(()) };
         learner.last_zxid = packet.zxid;
+        learner.promise_ms = Some(now.millis_since(learner.informed_at));
         learner.stage = LinkStage::Promised;
         // An observer that is about to become a voter may have promised a later epoch, and follow all the same.
         learner.votes &= !(learner.observes && has_promised_before);
@@ -215,7 +246,12 @@ impl Leader {
     /// Sends UPTODATE to all learners that have acknowledged NEWLEADER.
     pub(super) fn release_acked_learners(&mut self, out: &mut Vec<LeaderEffect>) {
         for link in self.learners.at(LinkStage::Acked) {
-            self.learners.send_up_to_date(link, out);
+            // An observer sees only commits. Before it sends a request again, it must know whether that was ordered.
+            let awaited =
+                self.learners.get(link).and_then(|learner| learner.holds_through.filter(|_| learner.observes));
+            if !(awaited > Some(self.last_committed) && mark("an observer waits for its own writes")) {
+                self.learners.send_up_to_date(link, out);
+            }
         }
     }
 

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, Leader, LeaderEffect};
 use crate::learners::{LearnerFault, LearnerLink, LinkStage};
@@ -20,6 +21,9 @@ const QUORUM_WAIT_MS: u64 = 1_000;
 /// How many unanswered rounds of pings have their start time kept.
 const ROUNDS_MAX: usize = 64;
 
+/// How many uncommitted expiries an answer can name.
+const EXPIRIES_MAX: usize = 16_384;
+
 #[derive(Debug, Default)]
 pub(super) struct QuorumLease {
     /// When a quorum last followed. By the driver's clock, which also runs while this server is paused.
@@ -32,6 +36,11 @@ pub(super) struct QuorumLease {
     next_check: Instant,
     /// The last proposal that expires a session.
     last_expiry: Zxid,
+    /// The latest expiries, oldest first, and the last one that is not among them.
+    expiries: VecDeque<(Zxid, SessionId)>,
+    unnamed_expiry: Zxid,
+    /// How long a follower waits for a silent leader, if it has this server's settings.
+    timeout_ms: u64,
     /// A member of an earlier epoch that knows no leases may be serving clients.
     is_after_mixed: bool,
     /// The voters that could order Keeper's writes when they were last seen.
@@ -49,7 +58,26 @@ impl Leader {
 
     #[doc(hidden)]
     pub fn note_expiry(&mut self, zxid: Zxid) {
-        self.lease.last_expiry = zxid;
+        (self.lease.last_expiry, self.lease.unnamed_expiry) = (zxid, zxid);
+    }
+
+    /// As [`Leader::note_expiry`]. The leases of other sessions go on meanwhile.
+    #[doc(hidden)]
+    pub fn note_expiry_of(&mut self, session: SessionId, zxid: Zxid) {
+        let lease = &mut self.lease;
+        lease.last_expiry = zxid;
+        lease.expiries.push_back((zxid, session));
+        if lease.expiries.len() > EXPIRIES_MAX
+            && let Some((oldest, _)) = lease.expiries.pop_front()
+        {
+            lease.unnamed_expiry = oldest;
+        }
+    }
+
+    /// A lost quorum is waited for at least so long.
+    #[doc(hidden)]
+    pub fn set_timeout(&mut self, timeout_ms: u64) {
+        self.lease.timeout_ms = timeout_ms;
     }
 
     #[doc(hidden)]
@@ -131,8 +159,12 @@ impl Leader {
         // The learner's lease counts from its request, and it followed then. So it counts for the quorum.
         let is_enough = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
         let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
-        let last = self.lease.last_expiry;
-        let is_behind_expiry = last > self.last_committed || learner.syncs.is_holding(last);
+        let is_untold = |zxid: Zxid| zxid > self.last_committed || learner.syncs.is_holding(zxid);
+        let is_behind_expiry = is_untold(self.lease.last_expiry);
+        let can_name =
+            is_behind_expiry && !is_untold(self.lease.unnamed_expiry) && mark("a lease names the expiring sessions");
+        let expiries = &self.lease.expiries;
+        let first = if can_name { expiries.partition_point(|(zxid, _)| !is_untold(*zxid)) } else { expiries.len() };
         if asked.asks_to_lead {
             self.lease.candidate = Some(learner.server);
         }
@@ -143,16 +175,21 @@ impl Leader {
             identity: self.learners.identity(),
             logs_moves: true,
             has_keeper_writes: self.review_keeper_writes(),
-            asks_to_lead: false,
+            takes_back: true,
+            ..Terms::default()
         };
-        self.learners.grant(link, terms, out);
+        let expiring = self.lease.expiries.range(first..).map(|(_, session)| *session);
+        self.learners.send(link, &terms.answer_naming(expiring), out);
     }
 
-    /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed.
+    /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed,
+    /// unless it waits for that itself.
     #[doc(hidden)]
     pub fn answer_when_committed(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
-            Some(learner) if learner.is_ringkeeper => learner.syncs.answer(self.last_proposed, None, answer.to_bytes()),
+            Some(learner) if learner.is_ringkeeper && !learner.reports.awaits_moves() => {
+                learner.syncs.answer(self.last_proposed, None, answer.to_bytes())
+            }
             _ => self.answer_in_order(link, answer, out),
         }
     }
@@ -172,7 +209,10 @@ impl Leader {
     /// Abdicates if the quorum is lost. A ringkeeper follower stops counting after a short silence. An Apache follower
     /// may pause for garbage collection, so it counts until syncLimit ends its link.
     pub(super) fn check_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
-        if now >= self.lease.next_check {
+        // After a pause of this server its followers may have left, and its clients' leases are running out.
+        let is_deserted =
+            !self.has_oracle() && now.millis_since(self.lease.led_at) > SILENCE_MS_MAX && self.learners.have_all_left();
+        if now >= self.lease.next_check || is_deserted {
             self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
             if !self.has_synced_quorum() && !self.defer_to_oracle(out) {
                 return self.abdicate(Abdication::QuorumLost, out);
@@ -183,7 +223,7 @@ impl Leader {
             |link: &LearnerLink| link.reports.is_foreign() || now.millis_since(link.last_seen) <= SILENCE_MS_MAX;
         if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_active(link)) {
             self.lease.quorum_seen_at = now;
-        } else if now.millis_since(self.lease.quorum_seen_at) <= QUORUM_WAIT_MS {
+        } else if now.millis_since(self.lease.quorum_seen_at) <= QUORUM_WAIT_MS.max(self.lease.timeout_ms) {
         } else if self.has_oracle() {
             let silent = self.learners.iter().find(|(_, link)| link.votes && link.stage == LinkStage::Live);
             if let Some((link, _)) = silent {

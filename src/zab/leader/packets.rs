@@ -81,7 +81,8 @@ impl Leader {
         self.learners.on_packet(link, packet, out)
     }
 
-    /// Retries the learners that wait for another link with their id to end, or for the pause between synchronizations.
+    /// Retries the learners that wait for another link with their id to end, for the pause between synchronizations,
+    /// for our disk, or for a commit.
     pub(super) fn retry_waiting_learners(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         for (link, packet) in self.learners.claims() {
             if let Err(fault) = self.on_info(link, &packet, now, out) {
@@ -90,6 +91,10 @@ impl Leader {
         }
         for link in self.learners.take_due_syncs() {
             self.synchronize(link, out);
+        }
+        self.inform_early(now, out);
+        if self.is_established() && self.views.next.is_none() {
+            self.release_acked_learners(out);
         }
     }
 

@@ -28,7 +28,7 @@ use ringkeeper_wire::codec::peer::{
     Revalidated, encode_touches,
 };
 use ringkeeper_wire::codec::peer_stream::PacketStream;
-use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
 use ringkeeper_wire::codec::succession::{self, Home};
 use ringkeeper_wire::codec::writers;
 
@@ -162,6 +162,9 @@ pub struct Summary {
     pub config_version: i64,
 }
 
+/// Far more than an owner has requests under way.
+const GRANTS_MAX: usize = 1024;
+
 /// One link to one leader. Lives on: the replication core.
 #[derive(Debug)]
 pub struct Learner {
@@ -190,6 +193,11 @@ pub struct Learner {
     writer_notes: Option<Vec<u8>>,
     #[doc(hidden)]
     pub stamp: Stamp,
+    /// The owner still has the clients of its last link.
+    #[doc(hidden)]
+    pub holds_clients: bool,
+    /// The answers to requests for a lease that the owner has not taken yet.
+    grants: VecDeque<Bytes>,
 }
 
 impl Learner {
@@ -222,6 +230,8 @@ impl Learner {
             granted: None,
             writer_notes: None,
             stamp: Stamp::default(),
+            holds_clients: false,
+            grants: VecDeque::new(),
             field_bytes_max,
         }
     }
@@ -278,6 +288,9 @@ impl Learner {
         let kind = if self.observes { PacketKind::ObserverInfo } else { PacketKind::FollowerInfo };
         let mut data = info.encode().to_vec();
         self.stamp.put(&mut data);
+        if self.holds_clients {
+            data.extend_from_slice(HOLDS_CLIENTS);
+        }
         self.send(&Packet::with(kind, Zxid::begin_of(self.summary.accepted), data.into()), out);
     }
 
@@ -409,6 +422,8 @@ impl Learner {
                 let Revalidated { session, valid } = Revalidated::decode(data)?;
                 if session == SessionId::NONE {
                     self.granted = Some(Terms::of_answer(data));
+                    self.grants.truncate(GRANTS_MAX - 1);
+                    self.grants.push_back(packet.data.clone().unwrap_or_default());
                 }
                 out.push(LearnerEffect::Revalidated { session, valid });
                 Ok(())
@@ -599,6 +614,23 @@ impl Learner {
     #[inline]
     pub fn take_writer_notes(&mut self) -> Option<Vec<u8>> {
         self.writer_notes.as_mut().filter(|records| !records.is_empty()).map(std::mem::take)
+    }
+
+    /// For the oldest answer to a request for a lease: the sessions whose end the leader has proposed. `None` if there
+    /// are such sessions, and the answer does not name them.
+    #[doc(hidden)]
+    pub fn take_expiring(&mut self) -> Option<Vec<SessionId>> {
+        let answer = self.grants.pop_front().unwrap_or_default();
+        match Terms::of_answer(&answer) {
+            Some(terms) if terms.is_behind_expiry => Some(Terms::expiring_in(&answer)).filter(|all| !all.is_empty()),
+            _ => Some(Vec::new()),
+        }
+    }
+
+    /// A ringkeeper leader may be silent for at least so long.
+    #[doc(hidden)]
+    pub fn set_timeout(&mut self, least_ms: u64) {
+        self.timeout.least_ms = least_ms;
     }
 
     /// The terms of the last lease that was granted.

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper_wire::base::Instant;
+use ringkeeper_wire::base::{Instant, limits};
 
 /// The limit is the larger of these multiples of the median gap between pings and of the worst recent gap.
 const MEDIAN_GAP_FACTOR: u64 = 7;
@@ -22,8 +22,7 @@ const DECAY_DIVISOR: u64 = 512;
 const GAPS_MAX: usize = 9;
 const GAPS_MIN: usize = 2; // Of two, the longer counts: after a stall the first pings may come at once.
 
-/// The bounds of the limit. The lower one is long for a quiet machine.
-const LIMIT_MIN_MS: u64 = 350;
+/// Gaps between pings raise the limit no higher.
 const LIMIT_MAX_MS: u64 = 1_000;
 
 /// One step of the clock counts for at most this. A longer step is a pause of our own.
@@ -39,6 +38,8 @@ pub enum LeaderKind {
 
 #[derive(Debug)]
 pub struct LeaderTimeout {
+    /// The lowest limit, which the owner chooses.
+    pub least_ms: u64,
     sync_ms: u64,
     /// The latest gaps between pings. Their median ignores both a stall and the burst of late pings behind it.
     gaps_us: VecDeque<u64>,
@@ -51,7 +52,15 @@ pub struct LeaderTimeout {
 
 impl LeaderTimeout {
     pub fn new(sync_ms: u64, now: Instant) -> LeaderTimeout {
-        LeaderTimeout { sync_ms, gaps_us: VecDeque::new(), worst_us: 0, last_ping: None, last_check: now, silent_ms: 0 }
+        LeaderTimeout {
+            least_ms: limits::LEADER_TIMEOUT_MS,
+            sync_ms,
+            gaps_us: VecDeque::new(),
+            worst_us: 0,
+            last_ping: None,
+            last_check: now,
+            silent_ms: 0,
+        }
     }
 
     /// Synchronization is over: pings come from now on.
@@ -90,14 +99,15 @@ impl LeaderTimeout {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
-            return LIMIT_MAX_MS.min(self.sync_ms);
+            return LIMIT_MAX_MS.max(self.least_ms).min(self.sync_ms);
         }
         let mut gaps: Vec<u64> = self.gaps_us.iter().copied().collect();
         gaps.sort_unstable();
         let median_ms = gaps[gaps.len() / 2] / 1000;
         (MEDIAN_GAP_FACTOR * median_ms)
             .max(WORST_GAP_FACTOR * self.worst_us / 1000)
-            .clamp(LIMIT_MIN_MS, LIMIT_MAX_MS)
+            .min(LIMIT_MAX_MS)
+            .max(self.least_ms)
             .min(self.sync_ms)
     }
 }

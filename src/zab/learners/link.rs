@@ -82,6 +82,14 @@ pub(crate) struct LearnerLink {
     pub observes: bool,
     /// The learner is a ringkeeper, and understands a hand-over without an election (`codec::succession`).
     pub is_ringkeeper: bool,
+    /// Its FOLLOWERINFO had a stamp, so it is a ringkeeper.
+    pub is_stamped: bool,
+    /// It has come with the clients of its last link. Their requests may be among the proposals up to this one.
+    pub holds_through: Option<Zxid>,
+    /// When it was sent LEADERINFO.
+    pub informed_at: Instant,
+    /// How long its disk took for the promise.
+    pub promise_ms: Option<u64>,
     pub stage: LinkStage,
     pub(super) from: IpAddr,
     pub(super) connected_at: Instant,
@@ -126,6 +134,10 @@ impl LearnerLink {
             votes: false,
             observes: false,
             is_ringkeeper: false,
+            is_stamped: false,
+            holds_through: None,
+            informed_at: now,
+            promise_ms: None,
             stage: LinkStage::Unidentified,
             from,
             connected_at: now,

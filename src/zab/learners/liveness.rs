@@ -35,6 +35,10 @@ impl Reports {
         self.has_answered && self.terms.is_none()
     }
 
+    pub fn awaits_moves(&self) -> bool {
+        self.terms.is_some_and(|terms| terms.awaits_moves)
+    }
+
     /// Whether the learner could order Keeper's writes; `None` until that shows.
     pub fn has_keeper_writes(&self) -> Option<bool> {
         self.terms.map(|terms| terms.has_keeper_writes).or(self.is_foreign().then_some(false))
@@ -189,6 +193,29 @@ impl Learners {
     #[doc(hidden)]
     pub fn are_mixed(&self) -> bool {
         self.live().any(|(_, link)| link.reports.is_mixed()) || self.lingering().any(|ended| ended.is_mixed)
+    }
+
+    /// Whether a member that knows no leases has served clients through any of these links, also an ended one.
+    #[doc(hidden)]
+    pub fn were_mixed(&self) -> bool {
+        self.are_mixed() || self.ended.iter().any(|ended| ended.is_mixed)
+    }
+
+    /// Whether no voter serves or is being synchronized.
+    pub(crate) fn have_all_left(&self) -> bool {
+        !self.links.values().any(|link| link.votes)
+    }
+
+    /// Whether this learner has come with the clients of its last link.
+    #[doc(hidden)]
+    pub fn holds_clients(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.holds_through.is_some())
+    }
+
+    /// Whether this learner has shown at its registration that it is a ringkeeper.
+    #[doc(hidden)]
+    pub fn is_stamped(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.is_stamped)
     }
 
     /// Whether `server` is a synchronized learner.

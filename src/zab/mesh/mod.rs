@@ -334,10 +334,15 @@ impl Mesh {
                 Ok(Some((payload, taken))) => {
                     at += taken;
                     let own = self.identity.as_ref().map(|(own, _)| *own);
-                    if let Some(theirs) = Stamp::of_notification(payload).0.foreign_to(own) {
+                    let (stamp, card) = Stamp::of_notification(payload);
+                    let is_unstamped = stamp == Stamp::default() && card.is_empty();
+                    if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
-                    self.peers.get_mut(&from).into_iter().for_each(|peer| peer.foreign = None);
+                    self.peers
+                        .get_mut(&from)
+                        .into_iter()
+                        .for_each(|peer| (peer.foreign, peer.is_unstamped) = (None, is_unstamped));
                     match Notification::decode(payload) {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
                         Err(fault) => bad = Some(fault),

@@ -39,6 +39,7 @@ pub(super) struct Peer {
     pub refused: bool,
     pub redial_at: Option<Instant>,
     backoff_ms: u64,
+    pub is_unstamped: bool,
     pub silence: Silence,
     pub foreign: Option<Foreign>,
 }

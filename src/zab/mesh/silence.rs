@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};
+use ringkeeper_wire::marks::mark;
 
 use super::peer::ElectionLink;
 use super::{LinkIds, Mesh, MeshEffect};
@@ -16,6 +17,10 @@ const ASK_AGAIN_MS: u64 = 1_000;
 const ANSWER_MS_MIN: u64 = 500;
 const ANSWER_MS_MAX: u64 = 2_000;
 
+/// So many dials in one election are given up after so long. The kernel would try again only after one and three seconds.
+const QUICK_DIALS: u32 = 12;
+const QUICK_DIAL_MS: u64 = 400;
+
 /// How long a peer has been silent, and what was done about it.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
@@ -25,6 +30,7 @@ pub(super) struct Silence {
     since: Option<Instant>,
     asked_at: Option<Instant>,
     redials: u32,
+    abandoned_dials: u32,
     /// The driver's reason for the last failed dial.
     failure: Option<String>,
 }
@@ -70,6 +76,37 @@ impl Mesh {
         for id in dead {
             self.dial_anew(id, now, ids, out);
         }
+    }
+
+    /// Replaces dials that hang, so that a network which has healed is found soon.
+    #[doc(hidden)]
+    pub fn redial_hanging(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+        let mut hanging = Vec::new();
+        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.silence.abandoned_dials < QUICK_DIALS) {
+            if let Some((link, _)) = peer
+                .dialling
+                .take_if(|(_, since)| now.millis_since(*since) >= QUICK_DIAL_MS && mark("a hanging dial is replaced"))
+            {
+                peer.silence.abandoned_dials += 1;
+                hanging.push((*id, link));
+            }
+        }
+        for (id, link) in hanging {
+            self.close(link, out);
+            self.maybe_dial(id, now, ids, out);
+        }
+    }
+
+    /// Whether the process of server `id` seems to have ended: it has no connection, and the last dial has failed.
+    #[doc(hidden)]
+    pub fn is_down(&self, id: ServerId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.refused)
+    }
+
+    /// Whether the last notification of server `id` had neither a stamp nor a card, as Apache's.
+    #[doc(hidden)]
+    pub fn is_unstamped(&self, id: ServerId) -> bool {
+        self.peers.get(&id).is_some_and(|peer| peer.is_unstamped)
     }
 
     /// Closes the connection to a server and dials again. A new connection proves both directions, so a server that can

@@ -12,6 +12,7 @@
 mod admitted;
 mod audit;
 mod capacity;
+pub mod cut;
 mod expiry_clock;
 #[cfg(test)]
 mod grid;
@@ -200,7 +201,7 @@ impl Core {
     /// Time passes on a standalone server.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.expiry_clock.advance(now.mono);
-        self.expire_sessions(self.expiry_clock.confirmed(), now);
+        self.expire_sessions(self.expiry_clock.confirmed(), now, |_, _| {});
         if !self.restore.is_under_way() {
             self.reap(now);
         }

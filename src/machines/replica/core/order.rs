@@ -159,6 +159,7 @@ impl Core {
         if self.failed {
             return;
         }
+        self.waiting.place_overtaken(self.last_committed, self.last_released);
         if let Some(entries) = self.waiting.take(self.last_committed) {
             if self.settings.audits {
                 self.release_audit(&entries, out);

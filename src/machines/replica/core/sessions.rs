@@ -6,7 +6,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
 use ringkeeper_state::session::Owner;
 use ringkeeper_state::tree::EphemeralWalk;
-use ringkeeper_wire::base::{ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
 
 use super::{Admitted, Core};
@@ -159,7 +159,7 @@ impl Core {
     }
 
     /// Ends the sessions whose timeout has passed by `through`, in expiry time. Every shard has confirmed that much.
-    pub fn expire_sessions(&mut self, through: Instant, now: Now) {
+    pub fn expire_sessions(&mut self, through: Instant, now: Now, mut on_expired: impl FnMut(SessionId, Zxid)) {
         if self.failed {
             return;
         }
@@ -175,6 +175,7 @@ impl Core {
                 tracing::info!(%session, left_out, "session expired: nothing was heard of its client for its timeout");
             }
             self.end_session(session, Xid::default(), AnswerKind::Hangup, now);
+            on_expired(session, self.last_proposed);
         }
     }
 }

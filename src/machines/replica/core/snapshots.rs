@@ -15,9 +15,6 @@ use super::Core;
 use super::space::Space;
 use crate::replica::{Effects, SnapshotSettings};
 
-/// The number of znodes between two checks whether the chunk is full.
-const NODES_PER_SLICE: usize = 512;
-
 pub struct Snapshots {
     settings: SnapshotSettings,
     records_since: u64,
@@ -372,9 +369,9 @@ impl Core {
         };
         let (mut more, mut left) = (true, self.settings.znodes_at_once);
         while more && left > 0 && !writer.is_chunk_full() {
-            let slice = left.min(NODES_PER_SLICE);
-            more = self.tree.snapshot_next(slice, &mut |node| writer.node(node));
-            left -= slice;
+            // One at a time: a znode may have a megabyte.
+            more = self.tree.snapshot_next(1, &mut |node| writer.node(node));
+            left -= 1;
         }
         let bytes = match open.writer.take_if(|_| !more) {
             Some(writer) => writer.finish(),

@@ -13,6 +13,8 @@ pub struct ReleaseQueue {
     entries: VecDeque<Entry>,
     /// Places of answers to `sync`, which also wait until a quorum confirms that this server still leads.
     unconfirmed: VecDeque<usize>,
+    /// Answers to syncs, each due right before the write with that zxid, once that is committed.
+    overtaken: VecDeque<(Zxid, Answer)>,
     /// Records for the audit log, each with the zxid of its entry.
     audit_records: VecDeque<(Zxid, AuditedWrite)>,
 }
@@ -62,9 +64,22 @@ impl ReleaseQueue {
         self.entries.insert(at, Entry { zxid: begin, changes: Changes::new(), answer: None });
     }
 
-    /// Queues answers, each right before the entry of its zxid, or first if that has left. `released`: the last zxid
-    /// that has left.
-    pub fn insert_answers(&mut self, answers: Vec<(Zxid, Answer)>, mut released: Zxid) {
+    /// Queues answers, each right before the entry of its zxid, or first if that has left.
+    pub fn push_overtaken(&mut self, answers: Vec<(Zxid, Answer)>) {
+        self.overtaken.extend(answers);
+    }
+
+    /// Gives those answers their places whose writes are committed. `released`: the last zxid that has left.
+    #[inline]
+    pub fn place_overtaken(&mut self, committed: Zxid, released: Zxid) {
+        if self.overtaken.front().is_some_and(|(zxid, _)| *zxid <= committed) {
+            let due = std::iter::from_fn(|| self.overtaken.pop_front_if(|(zxid, _)| *zxid <= committed)).collect();
+            self.insert_answers(due, released);
+        }
+    }
+
+    #[cold]
+    fn insert_answers(&mut self, answers: Vec<(Zxid, Answer)>, mut released: Zxid) {
         debug_assert!(self.unconfirmed.is_empty(), "a learner confirms nothing");
         let (mut answers, mut entries) =
             (answers.into_iter().peekable(), std::mem::take(&mut self.entries).into_iter());
@@ -82,9 +97,34 @@ impl ReleaseQueue {
     /// Drops all answers, because their clients are gone. The proposals stay: they may still be committed.
     pub fn forget_answers(&mut self) {
         self.unconfirmed.clear();
+        self.overtaken.clear();
         for entry in &mut self.entries {
             entry.answer = None;
         }
+    }
+
+    /// Takes these answers out of their entries.
+    pub fn take_answers(&mut self, mut is_wanted: impl FnMut(Zxid, &Answer) -> bool) -> Vec<Answer> {
+        self.entries
+            .iter_mut()
+            .filter_map(|Entry { zxid, answer, .. }| answer.take_if(|it| is_wanted(*zxid, it)))
+            .collect()
+    }
+
+    /// This server leads no more, so nothing will be confirmed. Takes the answers that wait for that.
+    pub fn take_unconfirmed(&mut self) -> Vec<Answer> {
+        self.unconfirmed.drain(..).filter_map(|place| self.entries[place].answer.take()).collect()
+    }
+
+    /// Drops the entries behind `zxid`, and returns their answers.
+    pub fn cut_behind(&mut self, zxid: Zxid) -> Vec<(Zxid, Answer)> {
+        let entries = self.entries.split_off(self.entries.partition_point(|entry| entry.zxid <= zxid));
+        let syncs = self.overtaken.split_off(self.overtaken.partition_point(|(write, _)| *write <= zxid));
+        entries.into_iter().filter_map(|entry| Some((entry.zxid, entry.answer?))).chain(syncs).collect()
+    }
+
+    pub fn entry_count(&self) -> usize {
+        self.entries.len()
     }
 
     pub fn clear(&mut self) {

@@ -177,6 +177,9 @@ impl Member {
 
     /// The driver has delivered all the events it had: whatever has queued becomes the next write.
     pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
+        if !self.deferred.is_empty() {
+            self.handle(turn, Member::resume_deferred);
+        }
         self.handle(turn, |member, cx| {
             if member.voting.has_appointment() {
                 member.leave_role("the new list of servers gives this one another role, or another leader", cx);
@@ -195,6 +198,7 @@ impl Member {
         turn.core.open_waiting_snapshot(turn.now, turn.out);
         turn.core.write_next(turn.now, turn.out);
         turn.core.release(turn.out);
+        self.forwarding.forget_released(turn.core);
         self.check(turn.core);
     }
 

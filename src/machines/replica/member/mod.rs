@@ -45,15 +45,18 @@ mod writers;
 use bytes::Bytes;
 use clients::barriers::Barriers;
 use clients::election_hold::ElectionHold;
+use clients::grants::Grants;
 use clients::leases::Leases;
 use clients::sessions::Clients;
 use election::diagnostics::Diagnostics;
 use election::epochs::EpochFiles;
+use election::false_alarms::FalseAlarms;
 use election::stalls::DiskStalls;
 use election::voting::Voting;
 use epoch_change::plan::EpochChange;
 use events::IdleSteps;
 use keeper::KeeperWrites;
+use leader::after_pause::Deferred;
 use leader::learner_sync::LearnerSync;
 use learner::dialling::Dialler;
 use learner::forwarding::Forwarding;
@@ -84,7 +87,10 @@ pub struct Member {
     leases: Leases,
     epoch_change: EpochChange,
     pub(super) election_hold: ElectionHold,
-    pub(super) barriers: Barriers,
+    pub(super) false_alarms: FalseAlarms,
+    barriers: Barriers,
+    grants: Grants,
+    deferred: Vec<Deferred>,
     keeper_writes: KeeperWrites,
     stalls: DiskStalls,
     diagnostics: Diagnostics,
@@ -128,7 +134,10 @@ impl Member {
             leases: Leases::new(turn.core.settings.shard_count, now.mono),
             epoch_change: EpochChange::default(),
             election_hold: ElectionHold::default(),
+            false_alarms: FalseAlarms::default(),
             barriers: Barriers::default(),
+            grants: Grants::default(),
+            deferred: Vec::new(),
             keeper_writes: KeeperWrites::default(),
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),

@@ -33,7 +33,9 @@ use super::clients::sessions::disconnect;
 use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
 use super::leader::answer_when_confirmed;
+use super::learner::following::Following;
 use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
+use super::learner::sync::DigestCheck;
 use super::role::Role;
 use crate::replica::core::{Admitted, Core, HistoryState, MOVE_XID, sync_echo};
 
@@ -63,7 +65,14 @@ impl Member {
             return disconnect(submit.origin, &self.role, cx);
         }
         let refusal = self.clients.upgrade_for(&submit, &mut self.role, &mut self.forwarding, &self.settings, cx);
-        if self.orders() { self.order(&submit, cx) } else { self.forward(submit, refusal, cx) }
+        if !self.orders() {
+            return self.forward(submit, refusal, cx);
+        }
+        let before = cx.core.waiting.entry_count();
+        self.order(&submit, cx);
+        if cx.core.waiting.entry_count() > before {
+            self.forwarding.on_ordered(cx.core.last_proposed, submit);
+        }
     }
 
     /// (2) Sends a request to the leader. `refusal`: what the client is told if the leader refuses it.
@@ -177,10 +186,12 @@ impl Member {
 
     /// (6) A transaction of the leader is applied to the tree, which runs ahead of the shards' trees, and is logged.
     pub(super) fn on_proposal(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
-        let upgraded = match self.apply_proposal(zxid, &record, cx) {
+        let mut amended = None;
+        let upgraded = match self.apply_proposal(zxid, &record, &mut amended, cx) {
             Ok(upgraded) => upgraded,
             Err(fault) => return self.leave_role(&format!("transaction {zxid}: {fault}"), cx),
         };
+        let record = amended.map_or(record, Bytes::from);
         cx.core.last_proposed = zxid;
         if self.settings.logs() && !matches!(cx.core.past, HistoryState::Apart) {
             cx.core.log_record(zxid, &record, cx.now);
@@ -191,11 +202,13 @@ impl Member {
         }
     }
 
-    /// Returns a local session of this server, if the transaction makes it a global one.
+    /// Returns a local session of this server, if the transaction makes it a global one. `amended` gets the record
+    /// that is to be logged, if that is another one.
     fn apply_proposal(
         &mut self,
         zxid: Zxid,
         record: &[u8],
+        amended: &mut Option<Vec<u8>>,
         cx: &mut Context<'_>,
     ) -> Result<Option<SessionId>, BadProposal> {
         let core = &mut cx.core;
@@ -208,9 +221,18 @@ impl Member {
         let is_doubted = || self.election_hold.doubts(header.session);
         let are_moves_logged = self.role.following().are_moves_logged();
         let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, is_doubted, are_moves_logged);
-        if !self.role.following().sync.check_digest(zxid, digest, core) {
-            self.voting.dispute(zxid);
-            return Err(BadProposal::DigestMismatch);
+        let Following { learner, sync, .. } = self.role.following();
+        let is_advice = || {
+            learner.leader_lacks_leases()
+                || learner.terms().is_none() && self.voting.mesh().is_unstamped(learner.leader())
+        };
+        match sync.check_digest(zxid, digest, is_advice, core, cx.now.mono) {
+            DigestCheck::Agrees => {}
+            DigestCheck::Tolerated => txn::encode(amended.insert(Vec::new()), &header, &txn, None),
+            DigestCheck::Disputed => {
+                self.voting.dispute(zxid);
+                return Err(BadProposal::DigestMismatch);
+            }
         }
         core.telemetry.note_digest(zxid, core.tree.digest());
         let mut upgraded = None;
@@ -240,7 +262,7 @@ impl Member {
             }
             Txn::Reconfig { .. } => self.on_view_logged(cx),
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
-                self.forwarding.on_moved(header.session);
+                self.forwarding.on_moved(header.session, zxid);
                 // The transactions that follow are those of the new connection, which may use the same xids. Apache's
                 // observer master confirms a move before it passes the move on: there the connection may be the new one.
                 let left = self.election_hold.on_moved(header.session, core).filter(|_| are_moves_logged);

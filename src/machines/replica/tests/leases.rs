@@ -1,9 +1,11 @@
 //! A member beside one that knows no leases, which the simulator does not have; and one whose own disk stalls.
 
 use ringkeeper_state::mail::{Connect, Lease, Service, SurveyKind, ToShard};
-use ringkeeper_wire::base::{Instant, LinkId, SessionId};
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, SessionId};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{Forwarded, Packet, PacketKind, Revalidate, Revalidated};
+use ringkeeper_wire::codec::txn;
+use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVersion};
 
 use super::member_rig::{Rig, ack_epoch, kinds, learner_info, origin, record};
 use super::*;
@@ -171,5 +173,72 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
     }
     rig.sent_raw(link);
     rig.receive(link, &Terms::default().question());
-    assert_eq!(rig.sent(link), [Terms { logs_moves: true, has_keeper_writes: true, ..Terms::default() }.answer()]);
+    assert_eq!(
+        rig.sent(link),
+        [Terms { logs_moves: true, has_keeper_writes: true, takes_back: true, ..Terms::default() }.answer()]
+    );
+}
+
+#[test]
+fn a_tree_that_keeps_differing_from_apaches_is_healed_only_beside_a_quorum() {
+    let view = View::parse("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nversion=0").unwrap().into();
+    let mut rig = Rig::new(EnsembleSettings { view, ..member() });
+    let (link, mut zxid) = (rig.follow(2, 1, 0), Zxid(ONE));
+    rig.receive(link, &apaches_answer(SessionId::NONE));
+    let tell = |rig: &mut Rig, news: PeerNews<'_>| rig.turn(|replica, now, out| replica.on_peer(news, now, out));
+    let voters = [(2, LinkId(901), PeerState::Leading), (3, LinkId(903), PeerState::Following)];
+    for (id, link, _) in voters {
+        let addresses = vec![PeerAddress { host: "b".into(), port: 2 }];
+        let bytes = &Preamble { version: PreambleVersion::V1, server: ServerId(id), addresses }.encode();
+        tell(&mut rig, PeerNews::Accepted { link, port: PeerPort::Election, from: ([127, 0, 0, 1], 9).into() });
+        tell(&mut rig, PeerNews::Bytes { link, bytes });
+    }
+    for (answering, ms, stays) in [(2, 9_000, true), (1, 9_000, true), (2, 1_200, false)] {
+        let end = rig.ms + ms;
+        while rig.ms < end && rig.replica.leader().is_some() {
+            zxid = zxid.next();
+            let (plain, mut wrong) = (record(zxid), Vec::new());
+            let entry = txn::decode(&plain).unwrap();
+            txn::encode(
+                &mut wrong,
+                &entry.header,
+                &entry.txn,
+                Some(txn::TxnDigest { version: txn::DIGEST_VERSION, tree: 1 }),
+            );
+            rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, wrong.into()));
+            for &(_, link, state) in &voters[..answering] {
+                let vote = Notification {
+                    state,
+                    leader: ServerId(2),
+                    zxid,
+                    election_epoch: 1,
+                    peer_epoch: 1,
+                    version: 2,
+                    config: None,
+                };
+                tell(&mut rig, PeerNews::Bytes { link, bytes: &vote.encode() });
+            }
+            pass(&mut rig, 50);
+        }
+        assert_eq!(rig.replica.leader().is_some(), stays, "{answering} voters answer for {ms} ms");
+    }
+}
+
+#[test]
+fn the_failure_of_another_connections_write_overtakes_no_sync_with_its_xid() {
+    let mut rig = Rig::new(member());
+    let (link, session, zxid) = (rig.follow(2, 1, 1), SessionId(ONE + 1), Zxid(ONE + 2));
+    let connect = Connect { origin: origin(1), session, timeout_ms: 1_000, last_zxid_seen: Zxid::ZERO };
+    rig.turn(|replica, now, out| replica.on_mail(ToReplica::Connect(connect), now, out));
+    rig.receive(link, &Revalidated { session, valid: true }.packet());
+    for op in [OpCode::Sync, OpCode::Delete] {
+        let body = Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0");
+        let submit = Submit { origin: origin(1), session, xid: Xid(1), op, body, ids: Default::default() };
+        rig.turn(|replica, now, out| replica.on_mail(ToReplica::Submit(submit), now, out));
+    }
+    let (header, mut failure) = (txn::TxnHeader { session, cxid: Xid(1), zxid, time: at(0).wall }, Vec::new());
+    txn::encode(&mut failure, &header, &txn::Txn::Error { code: -101 }, None);
+    rig.receive(link, &Packet::with(PacketKind::Proposal, zxid, failure.into()));
+    rig.receive(link, &Packet::bare(PacketKind::Commit, zxid));
+    assert!(matches!(answers(&mut rig)[..], [AnswerKind::Granted { .. }, AnswerKind::Hangup]));
 }

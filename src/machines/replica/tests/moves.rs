@@ -26,6 +26,16 @@ fn the_old_connection_gets_no_answer_that_belongs_to_the_new_one() {
 
 #[test]
 fn a_write_of_the_new_connection_answers_no_sync_of_another_client() {
+    write_beside_a_sync(|_, _| {});
+}
+
+#[test]
+fn nor_does_it_if_the_old_connection_has_closed() {
+    write_beside_a_sync(|members, old| members.gone(FOLLOWER, old));
+    assert!(ringkeeper_wire::marks::is_reached("the write of a former connection answers no sync"));
+}
+
+fn write_beside_a_sync(before_the_move: impl Fn(&mut Members, (Origin, SessionId))) {
     let mut members = Members::serving(|_| {});
     let (old, other) = (members.client(FOLLOWER, 1, 30_000), members.client(FOLLOWER, 2, 30_000));
     members.run(500);
@@ -34,6 +44,7 @@ fn a_write_of_the_new_connection_answers_no_sync_of_another_client() {
     members.submit(FOLLOWER, other, 1, OpCode::Create, create("/b", 0));
     members.submit(FOLLOWER, other, 2, OpCode::Sync, encoded(|w| w.string("/")));
     members.submit(FOLLOWER, old, 1, OpCode::Create, create("/a", 0));
+    before_the_move(&mut members, old);
     let new = (members.connect(LEADER, 1, old.1, 30_000), old.1);
     members.submit(LEADER, new, 1, OpCode::Create, create("/a", 0));
     members.run_until_idle();

@@ -1,6 +1,5 @@
 //! The order of the packets between members, in whatever pieces they are read.
 
-use ringkeeper_state::mail::Service;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::PacketKind;
 
@@ -58,7 +57,7 @@ fn a_commit_in_front_of_uptodate_belongs_to_the_synchronization() {
     members.release(FOLLOWER);
     members.served(FOLLOWER);
     members.release(LEADER);
-    assert_eq!(members.served(FOLLOWER), [Service::Nobody, Service::Everybody], "no election has begun the next epoch");
+    assert_eq!(members.served(FOLLOWER), [], "it returns to its epoch with its clients");
     write(&mut members, 3);
     let follower = &members.replicas[FOLLOWER];
     assert_eq!(follower.last_committed(), members.replicas[LEADER].last_committed());

@@ -87,7 +87,12 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
             let request = multi_read(reads.map(|((code, rest), path)| (code, path, rest)));
             rig.shard.on_bytes(conn, &request, rig.now, &mut rig.out);
             assert_eq!(rig.shard.pending_reads.len(), usize::from(entries == 1));
-            for _ in 0..60 {
+            for turn in 0..60 {
+                if turn == seed % 100 {
+                    let past =
+                        ringkeeper_state::mail::Past { tree: rig.shard.tree.replicate(), zxid: rig.shard.applied };
+                    rig.shard.on_mail(ToShard::Reset(Box::new(past)), rig.now, &mut rig.out);
+                }
                 change(&mut rig, rng);
                 (0..=seed % 4).for_each(|_| rig.shard.on_turn_end(rig.now, &mut rig.out));
             }

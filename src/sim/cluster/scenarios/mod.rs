@@ -6,6 +6,7 @@
 
 mod disks;
 mod elections;
+mod hiccups;
 mod history;
 mod script;
 mod sessions;
@@ -22,6 +23,7 @@ const SEEDS: std::ops::RangeInclusive<u64> = 1..=5;
 fn calm() -> Plan {
     Plan {
         is_scripted: true,
+        reload_us: Some(100_000),
         votes: vec![true; 3],
         shard_count: 1,
         client_count: 2,

@@ -6,10 +6,11 @@ use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Pack
 use ringkeeper_wire::marks;
 
 use crate::client::ClientState;
+use crate::cluster::hiccups::Hiccup;
 use crate::cluster::lasting_faults::{FOR_GOOD_US, LastingFault};
 use crate::cluster::member::Stop;
 use crate::cluster::network::OnWire;
-use crate::cluster::world::{Cluster, WorldEvent};
+use crate::cluster::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::Flip;
 use crate::protocol::Op;
 
@@ -43,6 +44,20 @@ impl Script {
             self.run_until(next.ok_or_else(|| format!("it never happens that {what}"))? + 1)?;
         }
         Ok(())
+    }
+
+    /// These steps must take no longer.
+    pub(super) fn within(&mut self, ms: u64, invariant: u8, steps: impl FnOnce(&mut Script) -> Step) -> Step {
+        let began = self.now;
+        steps(self).map_err(|why| format!("{why} (invariant {invariant})"))?;
+        match (self.now - began) / 1000 {
+            took if took > ms => Err(format!("it takes {took} ms instead of {ms} (invariant {invariant})")),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn until_tick(&mut self, of: usize) -> Step {
+        self.until("the member ticks", |s| matches!(s.queue.values().next(), Some(WorldEvent::Member { member, news: MemberEvent::ReplicaTick, .. }) if *member == of))
     }
 
     pub(super) fn until_mark(&mut self, mark: &str) -> Step {
@@ -90,9 +105,7 @@ impl Script {
     }
 
     pub(super) fn pause_for(&mut self, member: usize, ms: u64) {
-        let until = self.now + ms * 1000;
-        self.members[member].server.iter_mut().for_each(|server| server.stopped_until.fill(until));
-        self.expiry.fault_until(until);
+        self.disturb(Hiccup::Pause, &[member], ms * 1000);
     }
 
     pub(super) fn hand_over_to(&mut self, successor: usize) -> Step {
@@ -138,6 +151,14 @@ impl Script {
         self.unblock(&Vec::from_iter(self.network.blocked.clone()));
     }
 
+    /// As [`Script::heal`], without the time that TCP takes to try again.
+    pub(super) fn heal_at_once(&mut self) {
+        self.heal();
+        for wire in Vec::from_iter(self.network.wires.keys().copied()) {
+            (0..2).for_each(|side| self.schedule_in(0, WorldEvent::WireResumes { wire, side }));
+        }
+    }
+
     /// `member` sees its quorum link to `other` end.
     pub(super) fn reset_link(&mut self, member: usize, other: usize) -> Step {
         for (wire, side) in self.network.of_member(member) {
@@ -174,6 +195,11 @@ impl Script {
     pub(super) fn slow_down_disk(&mut self, member: usize, ms: u64) {
         self.inject_lasting_fault(member, LastingFault::DiskIsSlow);
         self.members[member].faults.slow_us = ms * 1000;
+    }
+
+    pub(super) fn slow_down_all_disks(&mut self, ms: u64) {
+        self.members.iter_mut().for_each(|member| member.faults.slow_us = ms * 1000);
+        self.expiry.fault_until(self.now + FOR_GOOD_US);
     }
 
     pub(super) fn ask_for_snapshot(&mut self, member: usize) -> Step {

@@ -1,22 +1,26 @@
-//! A learner that loses its leader keeps its clients while the next one is elected. Their requests wait.
+//! A member that loses its leader or its quorum keeps its clients until it is in an epoch again. Their requests wait.
 //!
-//! When the next epoch begins, its history has every earlier transaction that will ever count. So a forwarded write is
+//! By then it has every transaction of its earlier requests that will ever count. So a forwarded write is
 //! either in it, and is answered from there, or it is sent again. Shards go on in the same committed stream, so no watch
 //! event is lost, and they serve on their lease as at any time.
 //!
 //! The danger is a connection that its client has left unnoticed: a request from it must not be ordered behind what the
 //! client has done elsewhere since. Within an epoch the leader refuses such a request. The next leader cannot, so each
 //! move of a session is a transaction, and a member disconnects the sessions whose move it has logged. That is whole
-//! only if the lost leader has logged moves, which Apache's do not, and if no epoch lies between the two.
+//! only if the lost leader and all leaders in between have logged moves, which Apache's do not.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use ringkeeper_state::mail::{AnswerKind, ToReplica};
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Epoch, Instant, Origin, SessionId, limits};
 
 use crate::replica::core::Core;
+use crate::replica::core::cut::Cut;
 use crate::replica::member::events::Context;
+
+const RESTART_MS: u64 = 2_000;
 
 pub struct ElectionHold {
     /// How long clients wait at most; with 0 they are disconnected at once.
@@ -26,12 +30,15 @@ pub struct ElectionHold {
     doubts: BTreeMap<SessionId, Doubt>,
     /// The leader of the epoch that a planned one ends has logged no moves.
     has_missed_moves: bool,
+    /// The history was cut during the wait, and the shards still have the old tree.
+    pub cut: Option<Box<Cut>>,
 }
 
 struct Wait {
     began: Instant,
     until: Instant,
-    lost: Epoch,
+    /// The epochs in which clients may go on.
+    epochs: RangeInclusive<Epoch>,
     /// Bounded, because shards limit what each connection, and all together, may have under way.
     mail: Vec<ToReplica>,
 }
@@ -46,7 +53,7 @@ pub enum Doubt {
 impl Default for ElectionHold {
     fn default() -> ElectionHold {
         let (hold_ms, doubts) = (limits::ELECTION_HOLD_MS, BTreeMap::new());
-        ElectionHold { hold_ms, wait: None, doubts, has_missed_moves: false }
+        ElectionHold { hold_ms, wait: None, doubts, has_missed_moves: false, cut: None }
     }
 }
 
@@ -56,10 +63,10 @@ impl ElectionHold {
         self.wait.is_some()
     }
 
-    /// The leader of `lost` is gone. Clients wait no longer than `latest`.
-    pub fn begin(&mut self, lost: Epoch, latest: Instant, now: Instant) {
+    /// Clients wait for one of `epochs`, and no longer than `latest`.
+    pub fn begin(&mut self, epochs: RangeInclusive<Epoch>, latest: Instant, now: Instant) {
         let until = now.plus_ms(self.hold_ms).min(latest);
-        self.wait = (until > now).then(|| Box::new(Wait { began: now, until, lost, mail: Vec::new() }));
+        self.wait = (until > now).then(|| Box::new(Wait { began: now, until, epochs, mail: Vec::new() }));
     }
 
     /// # Panics
@@ -72,9 +79,15 @@ impl ElectionHold {
         self.wait.as_ref().is_some_and(|wait| now >= wait.until)
     }
 
+    /// Whether the default wait is too long for a quorum whose processes have ended.
+    pub fn outlasts_a_restart(&self, now: Instant) -> bool {
+        let is_long = self.wait.as_ref().is_some_and(|wait| now.millis_since(wait.began) >= RESTART_MS);
+        is_long && self.hold_ms == limits::ELECTION_HOLD_MS
+    }
+
     /// Whether clients wait, and may go on in `epoch`.
     pub fn leads_to(&self, epoch: Epoch) -> bool {
-        self.wait.as_ref().is_some_and(|wait| wait.lost.next() == epoch)
+        self.wait.as_ref().is_some_and(|wait| wait.epochs.contains(&epoch))
     }
 
     /// Clients wait no longer. Returns their mail.

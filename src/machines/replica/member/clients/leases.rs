@@ -13,13 +13,14 @@
 //! client still believes in a session that has expired. If the member comes back, its reports count again. A new leader
 //! does not know where the clients are, and so holds back all sessions that no member has claimed yet.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
-use ringkeeper_state::mail::{Lease, Service, ToShard};
+use ringkeeper_state::mail::{AnswerKind, Lease, Service, ToShard};
 use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, ShardId, limits};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, ShardId, limits};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
 
 use crate::replica::core::Core;
@@ -56,6 +57,11 @@ pub struct Leases {
     past_until: Instant,
     /// When an observer master has last touched the sessions of lost observers.
     vouched_at: Instant,
+    /// The leader of this epoch has got all touches before this expiry time.
+    acknowledged: Option<(Epoch, Instant)>,
+    /// On a leader, for sessions without an owner: the member that has reported them; `None` if several have.
+    claims: BTreeMap<SessionId, Option<ServerId>>,
+    reporter: Option<LinkId>,
 }
 
 /// The requests for a lease on one link to the leader.
@@ -72,6 +78,8 @@ struct LeaseRequest {
     at: Instant,
     /// [`Leases::through`] at that time.
     through: Vec<Instant>,
+    /// The oldest of these, in expiry time.
+    confirmed: Instant,
     /// An observer that waits for the answer.
     observer: Option<LinkId>,
 }
@@ -138,12 +146,15 @@ impl Leases {
             is_behind_expiry: false,
             identity,
             logs_moves: false,
+            awaits_moves: !settings.observer && observers.is_none(),
+            takes_back: false,
             has_keeper_writes: true,
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
             through: self.through.clone(),
+            confirmed: cx.core.expiry_clock.confirmed(),
             observer,
         });
         if observer.is_none() {
@@ -162,7 +173,9 @@ impl Leases {
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
-        let Some(LeaseRequest { at, through, observer }) = following.lease_requests.unanswered.pop_front() else {
+        let expiring = following.learner.take_expiring();
+        let Some(LeaseRequest { at, through, confirmed, observer }) = following.lease_requests.unanswered.pop_front()
+        else {
             return;
         };
         // Apache's servers answer as long as they take themselves for the leader. Their successor waits for as long.
@@ -177,8 +190,10 @@ impl Leases {
         }
         (self.are_known_to_all, self.has_met_apache) = (!terms.is_mixed, is_apache);
         self.led = self.led.max(at.minus_ms(terms.age_ms));
+        self.acknowledged = Some((following.epoch(), confirmed));
+        expiring.iter().filter(|all| !all.is_empty()).for_each(|all| disconnect_expiring(all, cx));
         let reported =
-            |shard: usize| if terms.is_behind_expiry { Instant::default() } else { through[shard].minus_ms(lag_ms) };
+            |shard: usize| if expiring.is_none() { Instant::default() } else { through[shard].minus_ms(lag_ms) };
         self.tell_shards(reported, service, cx);
     }
 
@@ -225,22 +240,62 @@ impl Leases {
         let (learners, now) = (leader.learners(), core.expiry_clock.now());
         let through = core.expiry_clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
         let past_ms = cx.now.mono.millis_since(self.past_until);
-        core.sessions.postpone_expiry(through, now, |owner, timeout_ms| {
-            let stopped_ms = match owner {
-                Some(Owner::Conn(_)) => return false,
-                Some(Owner::Learner(link)) => learners.stopped_ms(|other, _| other == link),
-                Some(Owner::Member(server)) => learners.stopped_ms(|_, other| other == server),
+        let unleased_ms = if learners.were_mixed() { 2 * (settings.sync_ms() + settings.tick_ms) } else { 0 };
+        core.sessions.postpone_each(through, now, |sessions, session| {
+            let (owner, timeout_ms) =
+                (sessions.owner(session), sessions.longest_timeout_ms(session).unwrap_or(0).max(0) as u64);
+            let stopped_ms = match (owner, self.claims.get(&session)) {
+                (Some(Owner::Conn(_)), _) => return false,
+                (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),
+                (Some(Owner::Member(server)), _) => learners.stopped_ms(|_, other| other == server),
+                (None, Some(Some(server))) if mark("a kept session has been claimed") => {
+                    learners.stopped_ms(|_, other| other == *server)
+                }
                 // Its client may have kept its connection to any member through the election.
-                None => learners.stopped_ms(|_, _| true),
+                (None, _) => learners.stopped_ms(|_, _| true),
             };
+            // No lease outlasts a timeout from the last touch that was reported, and no client trusts an answer for
+            // longer than two thirds of one.
+            let silent_ms = sessions.last_touch(session).map_or(0, |at| now.millis_since(at));
+            let is_over = silent_ms > timeout_ms + (timeout_ms * 3 / 4).max(limits::LEASE_FLOOR_MS) + unleased_ms;
+            let may_be_served =
+                stopped_ms.is_some_and(|ms| ms <= timeout_ms) && !(is_over && mark("expiry has an upper bound"));
             let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
-            stopped_ms.into_iter().chain((!is_claimed).then_some(past_ms)).any(|ms| ms <= timeout_ms)
+            may_be_served || !is_claimed && past_ms <= timeout_ms
         });
-        let before = core.last_proposed;
-        core.expire_sessions(through, cx.now);
-        if core.last_proposed > before {
-            leader.note_expiry(core.last_proposed);
+        core.expire_sessions(through, cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
+    }
+
+    /// On a leader: the bytes that are handled next come from this link.
+    pub fn on_learner_bytes(&mut self, link: LinkId) {
+        self.reporter = Some(link);
+    }
+
+    /// On a leader: a learner reports these touches.
+    pub fn on_reported(&mut self, sessions: Vec<(SessionId, i32)>, leader: &Leader, core: &mut Core) {
+        let server =
+            leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter).map(|(_, server)| server);
+        for (session, timeout_ms) in sessions {
+            core.sessions.vouch(session, core.expiry_clock.now(), Some(timeout_ms));
+            if core.sessions.owner(session).is_none() && core.sessions.contains(session) {
+                self.claims.entry(session).or_insert(server).take_if(|first| Some(*first) != server);
+            }
         }
+    }
+
+    pub fn forget_claims(&mut self) {
+        self.claims.clear();
+    }
+
+    /// A learner has joined with its clients. It touches their sessions, because the lease counts on the leader's knowing
+    /// of all touches. In the same epoch only the new ones are due: each return would prolong a dead client's session.
+    pub fn claim_sessions(&self, following: &mut Following, core: &Core) {
+        let since = self.acknowledged.filter(|(epoch, _)| *epoch == following.epoch()).map(|(_, through)| through);
+        let here = core
+            .sessions
+            .iter()
+            .filter(|(session, _)| core.client_of(*session).is_some() && core.sessions.last_touch(*session) >= since);
+        following.touch(here.filter_map(|(session, _)| Some((session, core.sessions.live_timeout_ms(session)?))));
     }
 
     /// Notes whether members may still be serving under an earlier leader.
@@ -268,13 +323,27 @@ impl Leases {
             return;
         }
         self.vouched_at = cx.now.mono;
-        let Core { sessions, .. } = &*cx.core;
-        let was_there = |session: &SessionId| match sessions.owner(*session) {
-            Some(Owner::Learner(link)) => lost.iter().any(|(other, _)| *other == link),
-            Some(Owner::Member(server)) => lost.iter().any(|(_, other)| *other == server),
-            Some(Owner::Conn(_)) | None => false,
-        };
-        let theirs = sessions.iter().map(|(session, _)| session).filter(was_there);
-        following.touch(theirs.filter_map(|session| Some((session, sessions.live_timeout_ms(session)?))));
+        let sessions = &mut cx.core.sessions;
+        for (session, _) in Vec::from_iter(sessions.iter()) {
+            let owner = sessions.owner(session);
+            if let Some((link, _)) = lost
+                .iter()
+                .find(|(link, server)| owner == Some(Owner::Learner(*link)) || owner == Some(Owner::Member(*server)))
+            {
+                // The observer's next links have other clients, and must not keep this session alive.
+                sessions.set_owner(session, Some(Owner::Learner(*link)));
+                following.touch(sessions.live_timeout_ms(session).map(|timeout_ms| (session, timeout_ms)));
+            }
+        }
+    }
+}
+
+/// The leader has proposed the end of these sessions. Their connections must not live on the next lease.
+fn disconnect_expiring(sessions: &[SessionId], cx: &mut Context<'_>) {
+    // A follower has that proposal, and the hang-up waits for its commit. So may that of an earlier connection.
+    let waiting = cx.core.waiting.take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
+    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.client_of(*session)));
+    for origin in waiting.into_iter().map(|answer| answer.to).chain(owners) {
+        cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }
 }

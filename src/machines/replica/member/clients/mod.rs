@@ -18,6 +18,7 @@
 
 pub mod barriers;
 pub mod election_hold;
+pub mod grants;
 pub mod leases;
 pub mod sessions;
 mod shutdown;
@@ -26,19 +27,22 @@ use bytes::Bytes;
 use election_hold::Doubt;
 use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{AuthIds, Epoch, Instant, LinkId, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::marks::mark;
 use sessions::disconnect;
 
 use super::Member;
 use super::events::Context;
+use super::leader::after_pause::Deferred;
 use super::leader::answer_when_confirmed;
 use super::learner::forwarding::{Requester, Unanswered};
 use super::role::Role;
 use crate::replica::Ending;
 use crate::replica::core::OrderedBy;
+use crate::replica::recovery::State;
 
 /// How long the search for a leader takes before read-only clients are let in: usually a leader is found sooner.
 const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
@@ -48,6 +52,11 @@ impl Member {
     /// whatever must keep its order behind such a request.
     pub(super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
         match mail {
+            ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }
+                if self.defers_requests(cx.now.mono) =>
+            {
+                self.deferred.push(Deferred::Mail(mail))
+            }
             ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. } if self.holds_clients() => {
                 if self.election_hold.is_on() { self.election_hold.hold(mail) } else { self.epoch_change.hold(mail) }
             }
@@ -123,7 +132,8 @@ impl Member {
                     cx.core.log_move(session, cx.now);
                 }
                 self.election_hold.forget(session);
-                cx.core.grant(&connect)
+                cx.core.grant(&connect);
+                self.grants.on_queued(origin, cx);
             }
             // The session's end may not be committed yet. Or another leader has opened it.
             (true, _) => answer_when_confirmed(self.role.leader(), origin, AnswerKind::Refused, cx),
@@ -150,7 +160,7 @@ impl Member {
 
     pub(super) fn expire_sessions(&mut self, cx: &mut Context<'_>) {
         // Clients that wait for a new epoch may have reconnected meanwhile.
-        if cx.core.failed || self.holds_clients() {
+        if cx.core.failed || self.holds_clients() || self.defers_requests(cx.now.mono) {
             return;
         }
         self.clients.expire_local_sessions(&self.role, cx);
@@ -199,6 +209,7 @@ impl Member {
         // A stalled shard may not know of this yet, and submit an old request of such a connection later.
         cx.core.sessions.disown(self.settings.me);
         self.serve_clients(Service::Nobody, cx);
+        self.election_hold.cut.take().into_iter().for_each(|cut| cut.reset_shards(cx.core, cx.out));
     }
 
     /// Lets read-only clients in once the search for a leader has taken long enough.
@@ -264,27 +275,68 @@ impl Member {
 
 // Clients that stay through an election; see `election_hold.rs`.
 impl Member {
-    /// The leader is gone, and this server's role is about to end. Its clients wait, if they can.
+    /// The leader or the quorum is gone, and this server's role is about to end. Its clients wait, if they can.
     pub(super) fn begin_election_hold(&mut self, cx: &mut Context<'_>) {
-        let Role::Following(following) = &self.role else { return };
-        if !following.is_live() || self.epoch_change.holds_clients() {
+        if !self.leads() && !self.is_in_epoch() || self.holds_clients() {
             return;
         }
-        cx.core.sessions.forget_remote_owners();
-        // A master keeps the sessions of a lost observer alive, but only those that it has seen come.
-        let has_master = self.settings.observer && self.settings.observer_master_port.is_some();
-        if following.are_moves_logged() && !has_master && !self.clients.is_shutting_down() {
+        let (lost, can_hold, can_return) = match &self.role {
+            Role::Following(following) => {
+                cx.core.sessions.forget_remote_owners();
+                // A master keeps the sessions of a lost observer alive, but only those that it has seen come.
+                let has_master = self.settings.observer && self.settings.observer_master_port.is_some();
+                // The leader ends the old link before it takes the new one, if it can tell that both are of one server.
+                let can_return = following.learner.terms().is_some_and(|terms| terms.takes_back)
+                    && (0..i64::MAX).contains(&self.settings.me.0)
+                    && !self.forwarding.has_reconfig();
+                (following.epoch(), following.are_moves_logged() && !has_master, can_return)
+            }
+            _ => {
+                let is_busy = self.stalls.is_stalled()
+                    || self.membership.parked().is_some()
+                    || cx.core.restore.is_under_way()
+                    || self.voting.has_appointment();
+                (
+                    self.epochs.current(),
+                    !is_busy && self.service() == Service::Everybody && mark("a deposed leader holds its clients"),
+                    false,
+                )
+            }
+        };
+        if can_hold && !self.clients.is_shutting_down() {
+            cx.core.sessions.forget_remote_owners();
+            let first = if can_return && mark("clients are held for the same epoch") { lost } else { lost.next() };
+            // Every voter that can order Keeper's writes also logs moves.
+            let can_skip = !self.keeper_writes.voters().is_empty() && mark("clients are held for any later epoch");
+            let last = if can_skip { Epoch(i64::MAX) } else { lost.next() };
             // Invariant 38.
             let latest = self.leases.led().plus_ms(self.settings.sync_ms());
-            self.election_hold.begin(following.epoch(), latest, cx.now.mono);
+            self.election_hold.begin(first..=last, latest, cx.now.mono);
             self.forwarding.forget_observers();
         }
     }
 
     pub(super) fn tick_election_hold(&mut self, cx: &mut Context<'_>) {
-        if self.election_hold.is_overdue(cx.now.mono) {
+        let is_hopeless = self.election_hold.outlasts_a_restart(cx.now.mono)
+            && !self.settings.view.has_quorum_of(|id| !self.voting.mesh().is_down(id));
+        if is_hopeless || self.election_hold.is_overdue(cx.now.mono) {
             self.give_up_election_hold("no leader is found in time", cx);
+        } else if self.election_hold.is_on() && matches!(self.role, Role::Looking) {
+            self.voting.redial_hanging(cx);
         }
+    }
+
+    /// TRUNC: goes on with a prefix of the history, and with the clients that wait.
+    pub(super) fn cut_under_clients(&mut self, state: State, cx: &mut Context<'_>) {
+        let to = state.zxid.max(cx.core.last_committed);
+        let mut lost = self.forwarding.on_cut(to, cx.core.waiting.cut_behind(to));
+        lost.extend(self.grants.take_behind(to));
+        let mut cut = cx.core.cut_to(state, &mut lost, cx.out);
+        self.read_view(cx.core, cx.now, cx.out);
+        self.learner_sync.restart(cx.core.last_proposed);
+        cut.copy_tree(cx.core);
+        self.election_hold.cut = Some(Box::new(cut));
+        lost.into_iter().for_each(|origin| cx.core.answer_now(origin, AnswerKind::Hangup, cx.out));
     }
 
     pub(super) fn give_up_election_hold(&mut self, why: &str, cx: &mut Context<'_>) {
@@ -297,9 +349,13 @@ impl Member {
     /// `epoch` begins, and the shards are about to get the end of the last one.
     pub(super) fn check_election_hold(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         if !self.election_hold.leads_to(epoch) {
-            return self.give_up_election_hold("the epoch that begins is not the next one", cx);
+            return self.give_up_election_hold("the journal does not tell what its clients did meanwhile", cx);
         }
-        cx.core.waiting.insert_answers(self.forwarding.take_overtaken_syncs(), cx.core.last_released);
+        if let Some(cut) = self.election_hold.cut.take() {
+            let syncs = self.forwarding.take_overtaken_syncs(cut.at);
+            cut.release(syncs, cx.core, cx.out);
+        }
+        cx.core.waiting.push_overtaken(self.forwarding.take_overtaken_syncs(Zxid(i64::MAX)));
     }
 
     /// The epoch has begun, and clients are served. What its history has not answered is asked again, in its order.
@@ -312,10 +368,7 @@ impl Member {
         self.election_hold.disconnect_doubtful(Doubt::Unknown, cx);
         self.forwarding.drop_orphans(&self.clients, cx);
         if let Role::Following(following) = &mut self.role {
-            // The lease counts on the leader's knowing of the touches that came while there was none.
-            let sessions = &cx.core.sessions;
-            let here = sessions.iter().filter(|(session, _)| cx.core.client_of(*session).is_some());
-            following.touch(here.filter_map(|(session, _)| Some((session, sessions.live_timeout_ms(session)?))));
+            self.leases.claim_sessions(following, cx.core);
             self.forwarding.resend(&mut following.learner, cx);
         } else {
             for request in self.forwarding.take_unanswered() {

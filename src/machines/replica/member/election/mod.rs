@@ -3,6 +3,7 @@
 pub mod credentials;
 pub mod diagnostics;
 pub mod epochs;
+pub mod false_alarms;
 pub mod stalls;
 pub mod voting;
 
@@ -97,6 +98,13 @@ impl Member {
 
     fn on_notification(&mut self, from: ServerId, notification: Notification, cx: &mut Context<'_>) {
         let is_looking = matches!(self.role, Role::Looking);
+        self.false_alarms.on_notification(from, cx.now.mono);
+        if let Role::Following(following) = &mut self.role
+            && notification.leader == following.leader()
+            && notification.state != PeerState::Looking
+        {
+            following.sync.on_supporter(from);
+        }
         let newer = self.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer.filter(|_| is_looking && cx.core.files_before_next_batch == 0) {
             self.activate(&view, cx);
@@ -238,8 +246,15 @@ impl Member {
         if cx.core.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX && !cx.core.past.is_publishing() {
             self.leave_role("this server's disk is too far behind: more waits for it than may", cx);
         }
+        self.false_alarms.tick(self.orders(), cx.now.mono);
+        if self.is_in_epoch() {
+            self.grants.tick(cx);
+        }
         match &mut self.role {
-            Role::Leading(leader) => cx.steps.leader(|out| leader.on_tick(cx.now.mono, out)),
+            Role::Leading(leader) => {
+                leader.set_timeout(self.false_alarms.timeout_ms());
+                cx.steps.leader(|out| leader.on_tick(cx.now.mono, out));
+            }
             Role::Following(_) => self.tick_following(cx),
             Role::Looking => self.voting.ask_silent_voters(cx),
             Role::Resting => {}
@@ -272,7 +287,9 @@ impl Member {
         self.voting.pause_after_dispute(cx.now.mono);
         self.diagnostics.on_role_lost(why, cx.now);
         self.end_role(cx);
-        if !self.election_hold.is_on() {
+        if self.election_hold.is_on() {
+            self.forwarding.on_deposed(cx);
+        } else {
             self.disconnect_all(cx);
         }
         cx.core.give_up_publishing(cx.out);
@@ -318,7 +335,7 @@ impl Member {
         // it, and a new list of servers may need it.
         let Role::Leading(leader) = &self.role else { return };
         if !leader.is_established()
-            && let Some(pause_ms) = self.stalls.give_up_term(&self.settings)
+            && let Some(pause_ms) = self.stalls.give_up_term(leader, &self.settings)
         {
             self.voting.pause_until(cx.now.mono.plus_ms(pause_ms));
             return self.leave_role("this server's disk does not take the new epoch", cx);

@@ -2,6 +2,7 @@
 
 use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::Leader;
 
 use super::epochs::EpochFiles;
 use crate::replica::EnsembleSettings;
@@ -76,14 +77,13 @@ impl DiskStalls {
     }
 
     /// For a leader that is not established yet: whether it gives up because its epoch file is not written in time and
-    /// the others can do without it. If so, returns the milliseconds for which it stays out of the next election.
-    pub fn give_up_term(&mut self, settings: &EnsembleSettings) -> Option<u64> {
-        let is_needed = !settings.view.has_quorum_of(|id| id != settings.me);
+    /// a quorum has faster disks. If so, returns the milliseconds for which it stays out of the next election.
+    pub fn give_up_term(&mut self, leader: &Leader, settings: &EnsembleSettings) -> Option<u64> {
         // It has to know before `initLimit` ends the term, or the others would elect it again and again.
         let has_waited = |ms: u64| self.files_ms > ms << self.terms.min(16);
         let is_late = has_waited(STALL_MS)
             || has_waited(settings.init_ms() * 2 / 3) && mark("a slow leader gives up before initLimit");
-        if is_needed || !is_late {
+        if !is_late || !leader.has_faster_quorum(self.files_ms) && mark("no quorum has faster disks") {
             return None;
         }
         self.terms += 1;

@@ -260,6 +260,10 @@ impl Voting {
         cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
     }
 
+    pub fn redial_hanging(&mut self, cx: &mut Context<'_>) {
+        cx.steps.mesh(|out| self.mesh.redial_hanging(cx.now.mono, &mut self.link_ids, out));
+    }
+
     pub fn ask_silent_voters(&mut self, cx: &mut Context<'_>) {
         let question = self.credentials.stamp(&self.election.question());
         cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));

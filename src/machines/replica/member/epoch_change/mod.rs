@@ -135,7 +135,10 @@ impl Member {
             self.election_hold.disconnect_doubtful(Doubt::Moved, cx);
             self.forwarding.drop_orphans(&self.clients, cx);
             match &mut self.role {
-                Role::Following(following) => self.forwarding.resend(&mut following.learner, cx),
+                Role::Following(following) => {
+                    self.leases.claim_sessions(following, cx.core);
+                    self.forwarding.resend(&mut following.learner, cx);
+                }
                 role => self.barriers.ask_again(role, &mut self.forwarding, cx),
             }
         }

@@ -10,8 +10,9 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{StreamChunks, stream};
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, Zxid};
+use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{History, Learners, Plan, SyncKind};
 
 use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
@@ -20,9 +21,9 @@ use crate::replica::member::role::Role;
 use crate::replica::recovery::put_committed;
 use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
 
-/// A snapshot costs a learner the clients that it holds, so it gets a stretch of this length however small the tree is.
+/// A snapshot costs a ringkeeper its clients and its history, so it gets a stretch of this length however small the tree is.
 /// A much longer one would not arrive within the hold, and would delay a quorum that needs this learner.
-const HELD_STRETCH_BYTES: u64 = 16 << 20;
+const SHORT_STRETCH_BYTES: u64 = 16 << 20;
 
 pub struct LearnerSync {
     /// The latest committed transactions.
@@ -37,8 +38,6 @@ pub struct LearnerSync {
     reading_ms: Option<u64>,
     /// Learners get snapshots, which need no disk, until the next epoch has begun.
     avoids_reading: bool,
-    /// Learners that have nothing newer than this epoch may hold clients until then.
-    holds: Option<(Epoch, Instant)>,
 }
 
 // The transactions in memory.
@@ -58,7 +57,6 @@ impl LearnerSync {
             unread: BTreeSet::new(),
             reading_ms: None,
             avoids_reading: false,
-            holds: None,
         }
     }
 
@@ -114,11 +112,6 @@ impl LearnerSync {
 
 // Synchronizing one learner.
 impl LearnerSync {
-    /// This server begins to lead after the epoch `lost`.
-    pub fn expect_holds(&mut self, lost: Epoch, until: Instant) {
-        self.holds = Some((lost, until));
-    }
-
     /// Queues what a learner lacks behind `learner_last`. Returns the last zxid of that; `None` if there is no room for
     /// another synchronization, and the link is closed.
     pub fn begin(
@@ -130,17 +123,33 @@ impl LearnerSync {
         role: &mut Role,
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
+        let is_ringkeeper = role.learners().is_stamped(link) && !settings.force_snapshot;
+        let fork = self
+            .history
+            .fork_of(learner_last)
+            .filter(|_| is_ringkeeper && mark("a learner cuts the end of an earlier epoch"));
+        let cut = fork.map(|to| Packet::bare(PacketKind::Trunc, to));
+        let learner_last = fork.unwrap_or(learner_last);
         match self.history.plan(learner_last, settings.force_snapshot) {
             Plan::Diff { zxid, after } => {
-                self.send_history(link, Packet::bare(PacketKind::Diff, zxid), after, role.learners(), cx)
+                self.send_history(link, cut.unwrap_or(Packet::bare(PacketKind::Diff, zxid)), after, role.learners(), cx)
             }
             Plan::Trunc { to } => self.send_history(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
             Plan::Older => {
                 let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
-                match factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx)) {
-                    Some(order) => self.read_stretch(order, role.learners(), cx),
-                    None => send_snapshot(link, role, cx),
+                let Some(mut order) = factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx))
+                else {
+                    return send_snapshot(link, role, cx);
+                };
+                if is_ringkeeper && learner_last > Zxid::ZERO {
+                    order.bytes_max = order.bytes_max.max(SHORT_STRETCH_BYTES);
                 }
+                self.read_stretch(
+                    order,
+                    cut.unwrap_or(Packet::bare(PacketKind::Diff, self.history.last())),
+                    role.learners(),
+                    cx,
+                )
             }
             Plan::Snap => send_snapshot(link, role, cx),
         }
@@ -167,7 +176,7 @@ impl LearnerSync {
     }
 
     /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
-    /// smaller than `factor` times a snapshot, or than [`HELD_STRETCH_BYTES`].
+    /// smaller than `factor` times a snapshot.
     fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
         let core = &*cx.core;
         let through = self.history.oldest().unwrap_or(self.history.last());
@@ -178,14 +187,18 @@ impl LearnerSync {
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
         let snapshot_bytes = stream::bytes(&core.tree, core.sessions.len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
-        let may_hold = self.holds.is_some_and(|(lost, until)| Epoch::of(after) <= lost && cx.now.mono < until);
-        let bytes_max = if may_hold && after > Zxid::ZERO { bytes_max.max(HELD_STRETCH_BYTES) } else { bytes_max };
         Some(StretchOrder { link, journal: core.journal.identity(), segments, after, through, bytes_max })
     }
 
     /// Nothing is sent until the stretch is known to be there. But all that is committed from here on is queued for the
     /// learner, so no gap can open between the stretch and what follows it.
-    fn read_stretch(&mut self, order: StretchOrder, learners: &mut Learners, cx: &mut Context<'_>) -> Option<Zxid> {
+    fn read_stretch(
+        &mut self,
+        order: StretchOrder,
+        first: Packet,
+        learners: &mut Learners,
+        cx: &mut Context<'_>,
+    ) -> Option<Zxid> {
         let StretchOrder { link, after, through, bytes_max, .. } = order;
         admit_sync(link, SyncKind::Diff, learners, cx)?;
         self.stretches.insert(link);
@@ -194,7 +207,7 @@ impl LearnerSync {
         tracing::info!(mode = "Diff", %after, %through, bytes_max, "looking for what a learner lacks on disk");
         cx.out.stretches.push(StretchEffect::Read(order));
         cx.steps.master(|out| {
-            learners.await_stretch(link, Packet::bare(PacketKind::Diff, self.history.last()).to_bytes());
+            learners.await_stretch(link, first.to_bytes());
             for (zxid, record) in self.history.above(through) {
                 let mut bytes = Vec::new();
                 put_committed(&mut bytes, *zxid, record.clone());

@@ -3,10 +3,12 @@
 //!
 //! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
 
+pub mod after_pause;
 pub mod learner_sync;
 
 use std::net::IpAddr;
 
+use after_pause::Deferred;
 use learner_sync::send_snapshot;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
@@ -52,7 +54,7 @@ impl Member {
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
-        self.learner_sync.expect_holds(self.epochs.current(), cx.now.mono.plus_ms(self.election_hold.hold_ms));
+        self.leases.forget_claims();
         cx.core.telemetry.proposal_sizes = Sizes::default();
     }
 
@@ -162,6 +164,7 @@ impl Member {
         let now = cx.now.mono;
         match &mut self.role {
             Role::Leading(leader) => {
+                self.leases.on_learner_bytes(link);
                 cx.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
                 cx.steps.count_acks();
             }
@@ -183,11 +186,20 @@ impl Member {
             }
             MasterEffect::Sync { link, server, peer: learner_last } => {
                 tracing::info!(%server, zxid = %learner_last, "learner synchronizes");
+                if self.orders() && self.role.learners().holds_clients(link) {
+                    let homes = self.role.learners().homes();
+                    cx.core.sessions.unlink(|old| homes.get(&old).copied().filter(|home| *home == server));
+                }
                 self.synchronize(link, learner_last, cx);
             }
             MasterEffect::ReadOn { link } => self.learner_sync.read_on(link, cx.out),
             MasterEffect::Revalidate { link, session: SessionId::NONE, .. } if !leads => {
                 self.request_lease(Some(link), cx);
+            }
+            MasterEffect::Request { link, .. } | MasterEffect::Revalidate { link, .. }
+                if leads && self.defers_requests(cx.now.mono) =>
+            {
+                self.deferred.push(Deferred::Forwarded(link, effect));
             }
             // The epoch ends, and the learner asks again in the next one. Or this leader has just resigned.
             MasterEffect::Request { .. } | MasterEffect::Revalidate { .. }
@@ -202,12 +214,7 @@ impl Member {
             MasterEffect::Revalidate { link, session, timeout_ms } => {
                 self.forwarding.revalidate(session, timeout_ms, Requester::Observer(link), self.role.learner(), cx);
             }
-            MasterEffect::Heard { sessions } if leads => {
-                let seen = cx.core.expiry_clock.now();
-                for (session, timeout_ms) in sessions {
-                    cx.core.sessions.vouch(session, seen, Some(timeout_ms));
-                }
-            }
+            MasterEffect::Heard { sessions } if leads => self.leases.on_reported(sessions, self.role.leader(), cx.core),
             MasterEffect::Heard { sessions } => self.role.following().touch(sessions),
         }
     }

@@ -183,6 +183,11 @@ impl LeaderConnection {
         self.dialling.on_failed(now, delay_ms)
     }
 
+    /// Only the time limit ends the attempts so far.
+    pub fn forget_attempts(&mut self) {
+        self.dialling.tries = 0;
+    }
+
     pub fn send(&self, bytes: Bytes, out: &mut Effects) {
         out.peer.push(PeerEffect::Send { link: self.link, bytes });
     }

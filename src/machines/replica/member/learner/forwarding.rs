@@ -12,7 +12,7 @@
 //! Each request is kept until it is answered, so that it can be sent again in the next epoch (`epoch_change/`,
 //! `clients/election_hold.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Submit};
@@ -22,11 +22,13 @@ use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, 
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, Revalidated};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Learner, LearnerEffect};
 
 use super::following::Following;
 use super::matching::may_have_caused;
-use crate::replica::core::{Core, MOVE_XID};
+use crate::replica::core::{Core, MOVE_XID, sync_echo};
+use crate::replica::member::clients::grants::Grants;
 use crate::replica::member::clients::sessions::Clients;
 use crate::replica::member::epoch_change::homes::reclaim_session;
 use crate::replica::member::events::Context;
@@ -40,6 +42,10 @@ pub struct Forwarding {
     overtaken: VecDeque<(u64, Zxid)>,
     revalidations: BTreeMap<SessionId, VecDeque<InFlight<PendingRevalidation>>>,
     sent_count: u64,
+    /// Writes whose transactions have come, until they are committed: a cut makes them unanswered again.
+    proposed: VecDeque<(Zxid, InFlight<PendingWrite>)>,
+    /// The same for the requests that this server has ordered as the leader.
+    ordered: VecDeque<(Zxid, Submit)>,
     /// Handshakes for sessions that are on their way into the log.
     held: BTreeMap<SessionId, Vec<Connect>>,
 }
@@ -113,6 +119,7 @@ struct PendingRevalidation {
     timeout_ms: i32,
     /// The moves of the session that have been logged since.
     move_count: u32,
+    last_move: Zxid,
 }
 
 /// A request that the last leader has left unanswered, for this server to order.
@@ -168,7 +175,7 @@ impl Forwarding {
         learner: &mut Learner,
         cx: &mut Context<'_>,
     ) {
-        let pending = PendingRevalidation { requester, timeout_ms, move_count: 0 };
+        let pending = PendingRevalidation { requester, timeout_ms, move_count: 0, last_move: Zxid::ZERO };
         let sent = self.send(LeaderRequest::Revalidate(session, timeout_ms), pending, learner, cx);
         self.revalidations.entry(session).or_default().push_back(sent);
     }
@@ -235,7 +242,10 @@ impl Forwarding {
 
     /// A new epoch has begun: all that the last one has left unanswered is sent again, in its old order.
     pub fn resend(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
-        self.revalidations.values_mut().flatten().for_each(|sent| sent.pending.move_count = 0);
+        self.revalidations
+            .values_mut()
+            .flatten()
+            .for_each(|sent| (sent.pending.move_count, sent.pending.last_move) = (0, Zxid::ZERO));
         let writes = self.writes.values().flatten().map(|sent| (sent.place, &sent.request));
         let syncs = self.syncs.iter().map(|sent| (sent.place, &sent.request));
         let revalidations = self.revalidations.values().flatten().map(|sent| (sent.place, &sent.request));
@@ -244,13 +254,93 @@ impl Forwarding {
     }
 }
 
+// Requests that are ordered, and not committed.
+impl Forwarding {
+    /// This server has ordered a request of its own client. `zxid`: its last proposal since.
+    #[inline]
+    pub fn on_ordered(&mut self, zxid: Zxid, submit: Submit) {
+        self.ordered.push_back((zxid, submit));
+    }
+
+    #[inline]
+    pub fn forget_released(&mut self, core: &Core) {
+        while self.proposed.pop_front_if(|(zxid, _)| *zxid <= core.last_released).is_some() {}
+        // A sync has no zxid of its own, but each request has one entry.
+        while self.ordered.len() > core.waiting.entry_count() {
+            self.ordered.pop_front();
+        }
+    }
+
+    /// This server leads no more. Its clients' requests count as if it had forwarded them.
+    pub fn on_deposed(&mut self, cx: &mut Context<'_>) {
+        let mut syncs = BTreeMap::new();
+        for (zxid, submit) in self.ordered.iter().filter(|(_, submit)| submit.op == OpCode::Sync) {
+            syncs.insert((submit.origin, submit.xid.0, *zxid), 0);
+        }
+        cx.core.waiting.take_answers(|zxid, answer| match answer.kind {
+            AnswerKind::Reply { xid, error: None, .. } => {
+                syncs.get_mut(&(answer.to, xid.0, zxid)).map(|count| *count += 1).is_some()
+            }
+            _ => false,
+        });
+        for (zxid, Submit { origin, session, xid, op, body, ids }) in std::mem::take(&mut self.ordered) {
+            self.sent_count += 1;
+            let (place, echo) = (self.sent_count, (op == OpCode::Sync).then(|| sync_echo(&body)));
+            let request = LeaderRequest::Forwarded(Forwarded { session, cxid: xid, op: op.code(), body }, ids);
+            let Some(body) = echo else {
+                self.note_overtaken(place, zxid);
+                let pending = PendingWrite { client: Some(origin), xid, op, timeout_ms: 0, refusal: None };
+                self.proposed.push_back((zxid, InFlight { place, request, pending }));
+                continue;
+            };
+            if let Some(unanswered @ 1..) = syncs.get_mut(&(origin, xid.0, zxid)) {
+                *unanswered -= 1;
+                self.syncs.push_back(InFlight {
+                    place,
+                    request,
+                    pending: PendingSync::Client { session, origin, xid, body },
+                });
+            }
+        }
+        let others = cx.core.waiting.take_unconfirmed();
+        cx.core.waiting.push_overtaken(self.take_overtaken_syncs(cx.core.last_committed));
+        for Answer { to, .. } in others.into_iter().filter(|it| it.to != Origin::barrier(it.to.shard)) {
+            cx.core.answer_now(to, AnswerKind::Hangup, cx.out);
+        }
+    }
+
+    /// The proposals behind `to` are cut, and these answers with them. Their writes are unanswered again. Returns the
+    /// connections that have lost any other answer.
+    pub fn on_cut(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
+        self.overtaken.retain(|(_, zxid)| *zxid <= to);
+        let mut again = BTreeMap::new();
+        while let Some((zxid, sent)) = self.proposed.pop_back_if(|(zxid, _)| *zxid > to) {
+            let LeaderRequest::Forwarded(Forwarded { session, .. }, _) = sent.request else { continue };
+            again.insert(zxid, (sent.pending.client, sent.pending.xid));
+            self.writes.entry(session).or_default().push_front(sent);
+        }
+        let is_lost = |(zxid, Answer { to, kind }): &(Zxid, Answer)| match kind {
+            AnswerKind::Reply { xid, .. } => {
+                *to != Origin::barrier(to.shard) && again.get(zxid) != Some(&(Some(*to), *xid))
+            }
+            _ => true,
+        };
+        answers.into_iter().filter(is_lost).map(|(_, answer)| answer.to).collect()
+    }
+
+    /// Whether a reconfiguration is under way. A leader may keep that request for a while without ordering it.
+    pub fn has_reconfig(&self) -> bool {
+        self.writes.values().flatten().any(|sent| sent.pending.op == OpCode::Reconfig)
+    }
+}
+
 // Into the next epoch.
 impl Forwarding {
-    /// Takes the syncs behind which a write has been ordered, each with that write's zxid. Their answers are due right
+    /// Takes the syncs behind which a write up to `through` has been ordered, each with that write's zxid. Their answers are due right
     /// before that write: all that was committed when they were sent comes before it.
-    pub fn take_overtaken_syncs(&mut self) -> Vec<(Zxid, Answer)> {
+    pub fn take_overtaken_syncs(&mut self, through: Zxid) -> Vec<(Zxid, Answer)> {
         let mut answers = Vec::new();
-        for (place, zxid) in std::mem::take(&mut self.overtaken) {
+        while let Some((place, zxid)) = self.overtaken.pop_front_if(|(_, zxid)| *zxid <= through) {
             while let Some(sent) = self.syncs.pop_front_if(|sent| sent.place <= place) {
                 answers.extend(sent.pending.into_answer().map(|answer| (zxid, answer)));
             }
@@ -327,16 +417,24 @@ impl Forwarding {
         let (place, sent) = self.take_write(header).map(|sent| (sent.place, (sent.request, sent.pending))).unzip();
         // Servers' own requests have no positive cxid.
         let is_foreign = matches!(&sent, Some((LeaderRequest::Forwarded(request, _), pending))
-            if (header.cxid.0 <= 0 || !are_moves_logged || is_doubted()) && !may_have_caused(pending.op, &request.body, txn));
+            if (header.cxid.0 <= 0 || !are_moves_logged || is_doubted()) && !self.may_answer(request, pending, txn));
         // Another connection's transaction does not show how far the leader has read this member's requests.
+        let has_lost_session = || {
+            let client = sent.as_ref().and_then(|(_, pending)| pending.client);
+            core.sessions.contains(header.session)
+                && core.client_of(header.session) != client
+                && mark("the write of a former connection answers no sync")
+        };
         if let Some(place) = place
-            && !(self.syncs.is_empty() || is_foreign || header.cxid == MOVE_XID || is_doubted())
+            && !(self.syncs.is_empty() || is_foreign || header.cxid == MOVE_XID || is_doubted() || has_lost_session())
         {
             self.note_overtaken(place, header.zxid);
         }
         let ids = sent.as_ref().filter(|_| !is_foreign).and_then(|(asked, _)| asked.ids());
         core.writers.on_proposed(header.session, header.zxid, ids, &core.settings.rules.auth);
-        let Some((asked, PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal })) = sent else {
+        let (Some(place), Some((asked, pending @ PendingWrite { client: Some(origin), xid, op, timeout_ms, refusal }))) =
+            (place, sent)
+        else {
             // Apache's snapshot may show what follows it: the digest tells whether all is well.
             let _ = core.tree.apply(header, txn, changes);
             return None;
@@ -369,11 +467,26 @@ impl Forwarding {
         };
         let answer = Answer { to: origin, kind };
         if core.settings.audits
-            && let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = asked
+            && let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = &asked
         {
-            core.note(&Submit { origin, session, xid, op, body, ids }, header.zxid, &answer);
+            core.note(
+                &Submit { origin, session: *session, xid, op, body: body.clone(), ids: ids.clone() },
+                header.zxid,
+                &answer,
+            );
+        }
+        if let AnswerKind::Reply { .. } = answer.kind {
+            self.proposed.push_back((header.zxid, InFlight { place, request: asked, pending }));
         }
         Some(answer)
+    }
+
+    /// Whether a transaction that may be another connection's can stand for this write. Any failure fits any write, but
+    /// it would overtake a sync with the same xid, and the write would get the sync's success.
+    fn may_answer(&self, request: &Forwarded, write: &PendingWrite, txn: &Txn<'_>) -> bool {
+        let is_its_twin = |sent: &InFlight<_>| matches!(sent.pending, PendingSync::Client { origin, xid, .. } if (Some(origin), xid) == (write.client, write.xid));
+        let has_failed = matches!(txn, Txn::Error { .. }) || txn.is_failed_multi();
+        may_have_caused(write.op, &request.body, txn) && !(has_failed && self.syncs.iter().any(is_its_twin))
     }
 
     /// The request that this transaction comes from, if this server has forwarded it.
@@ -395,9 +508,10 @@ impl Forwarding {
     }
 
     /// The leader has logged a move of this session.
-    pub fn on_moved(&mut self, session: SessionId) {
+    pub fn on_moved(&mut self, session: SessionId, zxid: Zxid) {
         for sent in self.revalidations.get_mut(&session).into_iter().flatten() {
             sent.pending.move_count = sent.pending.move_count.saturating_add(1);
+            sent.pending.last_move = zxid;
         }
     }
 
@@ -421,18 +535,24 @@ impl Forwarding {
     pub fn on_revalidated(
         &mut self,
         answer: Revalidated,
+        grants: &mut Grants,
         following: &mut Following,
         cx: &mut Context<'_>,
     ) -> Option<u32> {
         let Revalidated { session, valid } = answer;
         // The observer that asked may be gone.
-        let PendingRevalidation { requester, timeout_ms, move_count } = self.take_revalidation(session)?;
+        let PendingRevalidation { requester, timeout_ms, move_count, last_move } = self.take_revalidation(session)?;
         let core = &mut *cx.core;
         match (requester, valid, core.sessions.contains(session)) {
             (Requester::Client(origin), true, true) => {
                 core.give_session(session, Owner::Conn(origin));
                 core.sessions.touch(session, core.expiry_clock.now(), timeout_ms);
-                core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+                if last_move > core.last_committed {
+                    core.answer(origin, AnswerKind::Granted { session, timeout_ms });
+                    grants.on_queued(origin, cx);
+                } else {
+                    core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+                }
                 return Some(move_count);
             }
             // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.

@@ -17,15 +17,16 @@ pub mod sync;
 
 use std::net::IpAddr;
 
-use dialling::{LeaderConnection, Probe, Route};
+use dialling::{LeaderConnection, PROBE_EVERY_MS, Probe, Route};
 use following::Following;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
-use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
+use ringkeeper_wire::base::limits::{LEADER_TIMEOUT_MS, RECORD_BYTES_MAX};
 use ringkeeper_wire::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Learner, LearnerEffect, Summary};
 
 use super::Member;
@@ -58,6 +59,7 @@ impl Member {
         let limits = (settings.init_ms(), settings.sync_ms());
         let mut learner = Learner::new(settings.me, server, settings.observer, summary, limits, RECORD_BYTES_MAX, now);
         learner.stamp = Stamp { identity: self.identity(), disputed };
+        learner.holds_clients = self.election_hold.is_on();
         let connection = LeaderConnection::new(dialling, choice);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
         if is_new_master && self.epoch_change.holds_clients() {
@@ -108,7 +110,8 @@ impl Member {
             LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
             LearnerEffect::Revalidated { session, valid } => {
                 let following = self.role.following();
-                if let Some(move_count) = self.forwarding.on_revalidated(Revalidated { session, valid }, following, cx)
+                if let Some(move_count) =
+                    self.forwarding.on_revalidated(Revalidated { session, valid }, &mut self.grants, following, cx)
                 {
                     self.election_hold.on_granted(session, move_count);
                 }
@@ -116,6 +119,7 @@ impl Member {
             LearnerEffect::Synced => self.forwarding.on_synced(self.role.following(), cx),
             LearnerEffect::Leave { why, is_silent } => {
                 if is_silent {
+                    self.false_alarms.on_left(self.role.following().leader(), cx.now.mono);
                     self.voting.on_leader_silent(cx);
                 }
                 self.lose_leader(&why, cx);
@@ -162,13 +166,15 @@ impl Member {
     pub(super) fn tick_following(&mut self, cx: &mut Context<'_>) {
         let following = self.role.following();
         following.connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
+        following.learner.set_timeout(self.false_alarms.timeout_ms());
         following.tick(cx);
         self.request_lease_when_due(cx);
         let following = self.role.following();
         let server = following.leader();
-        match following.probe(self.leases.has_met_apache(), self.dialler.failed_attempts(), &self.settings, cx.now.mono)
-        {
-            Probe::Wait => {}
+        let more_probes = self.dialler.failed_attempts()
+            + (self.false_alarms.configured_ms.saturating_sub(LEADER_TIMEOUT_MS) / PROBE_EVERY_MS) as usize;
+        match following.probe(self.leases.has_met_apache(), more_probes, &self.settings, cx.now.mono) {
+            Probe::Wait => self.heal_when_spared(cx),
             Probe::Ask => self.voting.notify(server, &self.voting.election().question(), &self.settings, cx),
             Probe::GiveUp => {
                 if server == self.voting.leader() {
@@ -179,11 +185,33 @@ impl Member {
         }
     }
 
+    /// If the tree has differed from that of Apache's leader for long, takes its snapshot, but only while the other voters
+    /// are a quorum. Of several ringkeepers that differ, each counts only on those with lower ids.
+    fn heal_when_spared(&mut self, cx: &mut Context<'_>) {
+        let Some(supporters) = self.role.following().sync.poll_for_healing(cx.now.mono) else { return };
+        let (me, view) = (self.settings.me, &self.settings.view);
+        if self.settings.observer
+            || view.has_quorum_of(|id| supporters.contains(&id) && (id < me || self.voting.mesh().is_unstamped(id)))
+        {
+            self.dialler.ask_for_snapshot();
+            return self.leave_role("the tree keeps differing from the leader's: a snapshot is asked for", cx);
+        }
+        for voter in view.voters().filter(|id| *id != me) {
+            self.voting.notify(voter, &self.voting.election().question(), &self.settings, cx);
+        }
+    }
+
     /// The leader's process has ended, or never listened. That shows at once, without a timeout.
     pub(super) fn on_leader_closed(&mut self, cx: &mut Context<'_>) {
         let following = self.role.following();
         // A server closes without a word while it has not taken its own new role.
         let was_early = following.connection.is_appointed() && !following.knows_epoch();
+        // Apache opens its port some time after its election. Probes tell whether it still leads.
+        let (mesh, server) = (self.voting.mesh(), following.leader());
+        let is_up = server == self.voting.leader() && !mesh.has_lost(server) && !mesh.is_down(server);
+        if following.learner.is_dialling() && is_up && mark("a late leader is dialled on") {
+            following.connection.forget_attempts();
+        }
         if !following.learner.is_dialling() && !was_early {
             self.lose_leader("the connection to the leader is gone", cx);
         } else if !following.connection.on_dial_failed(cx.now.mono, self.settings.timeouts.leader_connect_delay_ms) {
@@ -238,8 +266,15 @@ impl Member {
             },
             Reload::Through(_) => match state {
                 Ok(state) => {
-                    cx.core.replace(state, cx.out);
-                    self.on_history_replaced(cx);
+                    if self.election_hold.is_on()
+                        && self.election_hold.cut.is_none()
+                        && mark("clients stay through a cut")
+                    {
+                        self.cut_under_clients(state, cx);
+                    } else {
+                        cx.core.replace(state, cx.out);
+                        self.on_history_replaced(cx);
+                    }
                     if let Role::Following(following) = &mut self.role {
                         cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
                     }

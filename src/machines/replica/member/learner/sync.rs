@@ -1,16 +1,37 @@
 //! A learner's synchronization: the leader's snapshot as it arrives, and when NEWLEADER may be acknowledged.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::snapshot::{Loaded, StreamReader};
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
-use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::base::{Instant, ServerId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Learner;
 
 use crate::replica::core::{Core, HistoryState};
 use crate::replica::member::events::Context;
+
+/// A wrong digest of Apache's lasts only while it has writes outstanding. After so long the trees do differ.
+const LASTING_MS: u64 = 10_000;
+const POLL_MS: u64 = 500;
+
+pub enum DigestCheck {
+    Agrees,
+    /// The transaction is logged without its digest, which would stop the next start.
+    Tolerated,
+    Disputed,
+}
+
+/// All digests of Apache's leader from `since` to `last` have differed.
+struct Difference {
+    since: Instant,
+    last: Instant,
+    polled: Instant,
+    supporters: BTreeSet<ServerId>,
+}
 
 #[derive(Default)]
 pub struct Synchronization {
@@ -18,6 +39,7 @@ pub struct Synchronization {
     snapshot: Option<(Zxid, Box<StreamReader>)>,
     /// The snapshot may show transactions that follow it: digests mean nothing until the first one matches.
     is_fuzzy: bool,
+    difference: Option<Difference>,
     /// The leader's snapshot does not continue the history on disk, which is therefore set aside.
     sets_aside: bool,
     /// The last zxid before NEWLEADER, which is acknowledged when everything up to here is on disk.
@@ -64,18 +86,59 @@ impl Synchronization {
             last > Zxid::ZERO && (disputed.is_some() || is_shorter || !theirs.tree.may_continue(&core.tree, last));
     }
 
-    /// A transaction has been applied. Returns false if the tree now differs from the leader's.
-    pub fn check_digest(&mut self, zxid: Zxid, promised: Option<TxnDigest>, core: &mut Core) -> bool {
+    /// A transaction has been applied. `is_advice`: the leader is Apache's, whose digests are sometimes wrong.
+    pub fn check_digest(
+        &mut self,
+        zxid: Zxid,
+        promised: Option<TxnDigest>,
+        is_advice: impl FnOnce() -> bool,
+        core: &mut Core,
+        now: Instant,
+    ) -> DigestCheck {
         let digest = core.tree.digest();
-        let Some(promised) = promised.filter(|promised| promised.version == DIGEST_VERSION) else { return true };
+        let Some(promised) = promised.filter(|promised| promised.version == DIGEST_VERSION) else {
+            return DigestCheck::Agrees;
+        };
         if promised.tree == digest {
-            self.is_fuzzy = false;
-        } else if !self.is_fuzzy {
-            tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
-            core.telemetry.metrics.count(Counter::DigestMismatchesCount);
-            return false;
+            (self.is_fuzzy, self.difference) = (false, None);
+            return DigestCheck::Agrees;
         }
-        true
+        if self.is_fuzzy {
+            return if is_advice() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
+        }
+        core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+        if !(is_advice() && mark("Apache's digest is advice")) {
+            tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
+            return DigestCheck::Disputed;
+        }
+        if self.difference.is_none()
+            && let Some(left_out) = core.telemetry.session_log.allow(now)
+        {
+            tracing::warn!(code = "RK3201", %zxid, left_out, "the digest of Apache's leader differs from this tree's: going on");
+        }
+        let difference = self.difference.get_or_insert(Difference {
+            since: now,
+            last: now,
+            polled: now,
+            supporters: BTreeSet::new(),
+        });
+        difference.last = now;
+        DigestCheck::Tolerated
+    }
+
+    /// This server says that it follows the same leader, or is that leader.
+    pub fn on_supporter(&mut self, server: ServerId) {
+        self.difference.iter_mut().for_each(|difference| _ = difference.supporters.insert(server));
+    }
+
+    /// Now and then, while a difference lasts: the supporters since the last time. The caller asks the voters anew.
+    pub fn poll_for_healing(&mut self, now: Instant) -> Option<BTreeSet<ServerId>> {
+        let difference = self
+            .difference
+            .as_mut()
+            .filter(|it| it.last.millis_since(it.since) >= LASTING_MS && now.millis_since(it.polled) >= POLL_MS)?;
+        let is_fresh = now.millis_since(std::mem::replace(&mut difference.polled, now)) < 2 * POLL_MS;
+        Some(std::mem::take(&mut difference.supporters).into_iter().filter(|_| is_fresh).collect())
     }
 
     pub fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {

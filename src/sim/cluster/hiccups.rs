@@ -1,0 +1,151 @@
+//! Short disturbances, once or again and again. They must cost no connection (invariant 62), and must keep no dead
+//! client's session alive (63).
+
+use ringkeeper_wire::base::Epoch;
+
+use super::machine::Machine;
+use super::member::Stop;
+use super::world::{Cluster, WorldEvent};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Hiccup {
+    Pause,
+    Cut,
+    /// Each request to the disk takes half as long as the hiccup lasts.
+    SlowDisk,
+    Crash,
+}
+
+const HICCUPS: [Hiccup; 4] = [Hiccup::Pause, Hiccup::Cut, Hiccup::SlowDisk, Hiccup::Crash];
+
+/// A hiccup that comes again after `every_us`, so many times.
+#[derive(Clone, Debug)]
+pub struct Series {
+    hiccup: Hiccup,
+    members: Vec<usize>,
+    lasts_us: u64,
+    every_us: u64,
+    left: u64,
+}
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn disturb(&mut self, hiccup: Hiccup, members: &[usize], lasts_us: u64) {
+        self.note(|| format!("{hiccup:?} of the members {members:?} for {} ms", lasts_us / 1000));
+        let until = self.now + lasts_us;
+        self.expiry.fault_until(until + lasts_us / 2);
+        for &member in members {
+            match hiccup {
+                Hiccup::Pause => {
+                    let stops = self.members[member].server.iter_mut().flat_map(|server| &mut server.stopped_until);
+                    stops.for_each(|at| *at = until.max(*at));
+                }
+                Hiccup::Cut => {
+                    let others = (0..self.members.len()).filter(|other| *other != member);
+                    let mut paths = Vec::from_iter(others.flat_map(|other| [(member, other), (other, member)]));
+                    paths.retain(|path| self.network.blocked.insert(*path));
+                    self.schedule_at(until, WorldEvent::Unblock { paths });
+                }
+                Hiccup::SlowDisk => self.members[member].faults.slow_spell = Some((lasts_us / 2, until)),
+                Hiccup::Crash if self.members[member].server.is_none() => {}
+                Hiccup::Crash => {
+                    self.stop_member(member, Stop::Kill);
+                    self.schedule_at(until, WorldEvent::Boot { member });
+                }
+            }
+        }
+    }
+
+    /// The leader, any member, or all.
+    fn draw_victims(&mut self) -> Vec<usize> {
+        match (self.rng.below(5), self.history.reigns.values().next_back()) {
+            (0, _) => (0..self.members.len()).collect(),
+            (1 | 2, Some(reign)) => vec![reign.member],
+            _ => vec![self.rng.index(self.members.len())],
+        }
+    }
+
+    pub(super) fn begin_series(&mut self) {
+        let (hiccup, members, lasts_us) =
+            (*self.rng.pick(&HICCUPS), self.draw_victims(), self.rng.between(100_000, 900_000));
+        let (every_us, left) = (lasts_us + self.rng.between(50_000, 1_000_000), self.rng.between(1, 6));
+        self.continue_series(Series { hiccup, members, lasts_us, every_us, left });
+    }
+
+    pub(super) fn continue_series(&mut self, series: Series) {
+        if series.left > 0 && !self.liveness.is_on() {
+            self.disturb(series.hiccup, &series.members, series.lasts_us);
+            self.schedule_in(series.every_us, WorldEvent::Repeats(Series { left: series.left - 1, ..series }));
+        }
+    }
+
+    /// Draws a hiccup that the leases of steady clients and syncLimit outlast.
+    pub(super) fn must_ride_out_any(&mut self) -> Result<(), String> {
+        let (hiccup, members) = (*self.rng.pick(&HICCUPS[..3]), self.draw_victims());
+        let lasts_us = self.rng.between(100_000, self.plan.tick_ms as u64 * 1000);
+        self.must_ride_out(hiccup, &members, lasts_us)
+    }
+
+    /// No connection may end, and each request in flight must be answered.
+    pub(super) fn must_ride_out(&mut self, hiccup: Hiccup, members: &[usize], lasts_us: u64) -> Result<(), String> {
+        self.run_until(self.now + 200_000)?;
+        let (links, began) = (self.put_requests_in_flight(None)?, self.now);
+        let snapshots = Vec::from_iter(self.members.iter().map(|member| member.snapshots_received));
+        self.disturb(hiccup, members, lasts_us);
+        self.run_until(began + lasts_us + 500_000)?;
+        self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+        let end = self.now + self.plan.fail_over_us();
+        while self.now < end
+            && (links.iter().any(|(id, _)| self.unanswered(*id, began).is_some())
+                || !(0..self.members.len()).all(|member| self.serves(member)))
+        {
+            self.run_until(self.now + 20_000)?;
+        }
+        for (id, member) in links {
+            // An observer without a log cannot cut, and a leader without its journal has only snapshots.
+            let needs_snapshot = !self.members[member].logs || !self.plan.log_sync;
+            if needs_snapshot && self.members[member].snapshots_received > snapshots[member] {
+                continue;
+            }
+            if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing)
+                || self.unanswered(id, began).is_some()
+            {
+                return Err(format!(
+                    "link {id} at member {member} has not outlived a {hiccup:?} of {members:?} for {lasts_us} us (invariant 62)"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner flaps.
+    pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), String> {
+        let away = self.liveness.away.iter().fold(self.without_history(), |all, member| all | 1 << member);
+        let Some(member) = self.pick_learner().filter(|it| self.can_spare(*it, away) && !self.plan.hostile_peers)
+        else {
+            return Ok(());
+        };
+        let ticks = 35 + 2 + if self.plan.has_observer_masters() { self.plan.sync_limit } else { 0 };
+        let (hiccup, within_ms) = (*self.rng.pick(&HICCUPS), u64::from(ticks) * self.plan.tick_ms as u64 + 2_000);
+        self.must_expire_in_time(hiccup, member, within_ms * 1000)
+    }
+
+    /// All clients are dead. Their sessions must end so long after that, or after the last election.
+    pub(super) fn must_expire_in_time(&mut self, hiccup: Hiccup, member: usize, within_us: u64) -> Result<(), String> {
+        let died = self.now;
+        for step in 0.. {
+            let Some((session, _)) = self.history.commits.model.sessions_at(i64::MAX).next() else { break };
+            let silent_us =
+                self.now - self.history.reigns.values().next_back().map_or(died, |reign| reign.since.max(died));
+            if silent_us > within_us || self.now > died + 3 * within_us {
+                return Err(format!(
+                    "with one {hiccup:?} of member {member} after the other, session {session:#x} outlives its client by {silent_us} us (invariant 63)"
+                ));
+            }
+            if step % 15 == 0 {
+                self.disturb(hiccup, &[member], 600_000);
+            }
+            self.run_until(self.now + 100_000)?;
+        }
+        Ok(())
+    }
+}

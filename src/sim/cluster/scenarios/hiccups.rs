@@ -1,0 +1,232 @@
+//! Short pauses and cuts, slow disks, and members that flap.
+
+use super::script::{CLIENT, set};
+use super::*;
+use crate::cluster::hiccups::Hiccup;
+use crate::protocol::Op;
+
+#[test]
+fn a_follower_is_cut_off_for_a_moment() {
+    scenario(&calm(), "clients are held for the same epoch", Invariant(62), |s| {
+        let [_, follower] = s.roles();
+        s.connect_for(follower, 10_000)?;
+        (0..3).try_for_each(|_| s.must_ride_out(Hiccup::Cut, &[follower], 800_000))
+    });
+}
+
+#[test]
+fn an_observer_returns_before_its_write_is_committed() {
+    scenario(
+        &Plan { votes: vec![true, true, true, false], ..calm() },
+        "an observer waits for its own writes",
+        Invariant(1),
+        |s| {
+            let [leader, first, second, observer] = s.roles();
+            s.connect_to(observer)?;
+            s.wait(1_000)?;
+            s.stall_disk(first, 2_000);
+            s.stall_disk(second, 2_000);
+            s.submit(set(b"once"));
+            s.wait(50)?;
+            s.reset_link(observer, leader)?;
+            s.write(b"behind it")
+        },
+    );
+}
+
+#[test]
+fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
+    for mark in [
+        "a deposed leader holds its clients",
+        "a learner cuts the end of an earlier epoch",
+        "clients stay through a cut",
+    ] {
+        scenario(&calm(), mark, Invariant(62), |s| {
+            let [leader, follower] = s.roles();
+            s.connect_for(leader, 10_000)?;
+            s.dial_member(0, follower, 10_000)?;
+            s.request(Op::GetData { path: "/".into(), watch: true })?;
+            s.wait(500)?;
+            s.isolate(leader);
+            s.ask(CLIENT, vec![set(b"first"), Op::Sync { path: "/".into() }, set(b"second")]);
+            // The next epoch gets more transactions than its leader keeps in memory.
+            s.ask(0, vec![set(b"elsewhere"); 600]);
+            s.wait(2_000)?;
+            s.heal();
+            s.within(1_000, 62, |s| s.write(b"third"))
+        });
+    }
+}
+
+#[test]
+fn a_follower_sleeps_through_two_elections() {
+    scenario(&Plan { votes: vec![true; 5], ..calm() }, "clients are held for any later epoch", Invariant(62), |s| {
+        let [.., sleeper] = s.roles::<5>();
+        s.connect_to(sleeper)?;
+        s.wait(200)?;
+        s.pause_for(sleeper, 2_000);
+        for _ in 0..2 {
+            let [leader] = s.roles();
+            s.restart(leader)?;
+            s.wait(1_000)?;
+        }
+        s.within(1_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+#[test]
+fn the_leader_is_paused_ten_times() {
+    scenario(&calm(), "a false alarm is remembered", Invariant(25), |s| {
+        let ([leader], epoch) = (s.roles(), s.epoch());
+        s.connect_for(leader, 10_000)?;
+        for _ in 0..10 {
+            s.wait(1_000)?;
+            s.must_ride_out(Hiccup::Pause, &s.roles::<1>(), 500_000)?;
+        }
+        match s.epoch().0 - epoch.0 {
+            0 | 1 => Ok(()),
+            count => Err(format!("{count} elections (invariant 25)")),
+        }
+    });
+}
+
+/// A client keeps its connection through an election, writes nothing more, and dies. Returns its member and the old leader.
+fn a_holder_dies_after_an_election(s: &mut Script) -> Step<[usize; 2]> {
+    let [leader, _, home] = s.roles();
+    s.connect_for(home, 10_000)?;
+    s.wait(200)?;
+    s.stop(leader);
+    s.wait(1_000)?;
+    s.boot(leader)?;
+    s.wait(2_000)?;
+    s.request(Op::Ping)?;
+    s.wait(200)?;
+    s.abandon_connection();
+    Ok([home, leader])
+}
+
+#[test]
+fn a_holder_dies_while_another_member_keeps_restarting() {
+    scenario(&calm(), "a kept session has been claimed", Invariant(63), |s| {
+        let [_, other] = a_holder_dies_after_an_election(s)?;
+        s.must_expire_in_time(Hiccup::Crash, other, 12_500_000)
+    });
+}
+
+#[test]
+fn a_holder_dies_while_its_own_member_keeps_restarting() {
+    scenario(&calm(), "expiry has an upper bound", Invariant(63), |s| {
+        let [home, _] = a_holder_dies_after_an_election(s)?;
+        s.must_expire_in_time(Hiccup::Crash, home, 20_000_000)
+    });
+}
+
+#[test]
+fn a_follower_dies_while_all_disks_are_slow() {
+    for next in 0..2 {
+        scenario(&calm(), "a reconnection waits for no disk", Invariant(62), |s| {
+            let members: [usize; 3] = s.roles();
+            s.connect_to(members[2])?;
+            s.slow_down_all_disks(2_000);
+            s.stop(members[2]);
+            s.within(200, 62, |s| {
+                s.connect_to(members[next])?;
+                s.request(Op::GetData { path: "/".into(), watch: false })
+            })?;
+            s.write(b"waits for the disks")
+        });
+    }
+}
+
+#[test]
+fn the_leader_dies_while_all_disks_are_slow() {
+    for mark in ["no quorum has faster disks", "promises are written side by side"] {
+        scenario(&calm(), mark, Invariant(39), |s| {
+            let [leader, follower] = s.roles();
+            s.connect_to(follower)?;
+            s.wait(3_000)?;
+            s.slow_down_all_disks(1_000);
+            s.plan.epoch_file_us = 1_000_000; // An epoch file takes two syncs.
+            s.stop(leader);
+            s.within(7_600, 39, |s| s.write(b"in the next epoch"))
+        });
+    }
+}
+
+#[test]
+fn a_session_expires_while_all_disks_stall() {
+    for reader in [1, 3] {
+        scenario(
+            &Plan { votes: vec![true, true, true, false], ..calm() },
+            "a lease names the expiring sessions",
+            Invariant(62),
+            |s| {
+                let members: [usize; 4] = s.roles();
+                s.dial_member(0, members[0], 4_000)?;
+                s.wait(3_500)?;
+                s.connect_for(members[reader], 4_000)?;
+                s.wait(50)?;
+                members.into_iter().for_each(|member| s.stall_disk(member, 8_500));
+                for _ in 0..9 {
+                    s.wait(1_000)?;
+                    s.within(100, 62, |s| s.request(Op::Ping))?;
+                }
+                Ok(())
+            },
+        );
+    }
+}
+
+#[test]
+fn an_elected_server_opens_its_port_late() {
+    scenario(&calm(), "a late leader is dialled on", Invariant(39), |s| {
+        let [leader, elected, follower] = s.roles();
+        s.connect_to(follower)?;
+        s.wait(200)?;
+        s.members[elected].closed_until = s.now + 600_000;
+        s.stop(leader);
+        s.within(900, 39, |s| s.write(b"without a second election"))
+    });
+}
+
+#[test]
+fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
+    scenario(&calm(), "an early grant waits for the shards", Invariant(4), |s| {
+        let [leader, follower, other] = s.roles();
+        s.dial_member(0, leader, 40_000)?;
+        s.connect_to(follower)?;
+        s.stop(other);
+        s.wait(100)?;
+        s.until_tick(leader)?;
+        s.wait(10)?;
+        // The second sync waits for the next round of pings, which the write overtakes.
+        s.cut(follower, leader);
+        let sync = Op::Sync { path: "/".into() };
+        s.ask(0, vec![sync.clone(), sync, set(b"behind the syncs")]);
+        s.wait(10)?;
+        let committed = s.history.committed();
+        s.heal_at_once();
+        s.until("the write is committed", |s| s.history.committed() > committed)?;
+        s.cut(follower, leader);
+        s.wait(10)?;
+        s.request(Op::GetData { path: "/".into(), watch: false })?;
+        s.call(leader, 40_000)?;
+        s.wait(300)?;
+        s.heal();
+        s.settle()
+    });
+}
+
+#[test]
+fn writes_wait_at_a_paused_leader_whose_data_takes_long_to_read() {
+    scenario(&calm(), "a leader orders nothing after a pause", Invariant(62), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_for(leader, 10_000)?;
+        s.dial_member(0, follower, 10_000)?;
+        s.wait(500)?;
+        s.plan.reload_us = Some(2_000_000);
+        s.pause_for(leader, 2_000);
+        s.ask(0, vec![set(b"forwarded")]);
+        s.within(2_500, 62, |s| s.write(b"of its own client"))
+    });
+}
