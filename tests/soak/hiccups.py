@@ -1,0 +1,118 @@
+#!/usr/bin/env python3
+"""The same pauses, cuts and stalled disks on three ringkeepers and on three Apache servers. Prints a table; needs root.
+
+Each member has a session of 10 s and one of 30 s, which write and read 20 times a second. Each kind of disturbance gets a new ensemble.
+Fails if a ringkeeper loses a connection to a disturbance of up to 2 s.
+"""
+
+import argparse
+import itertools
+import sys
+import threading
+import time
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+
+from fixture import Ensemble, servers, wait_for  # noqa: E402
+
+# isort: split
+import isolated  # noqa: E402
+
+from client import SessionLost  # noqa: E402
+
+KINDS, TIMEOUTS_MS = ("ringkeeper", "apache39"), (10_000, 30_000)
+
+
+class Disturbed(Ensemble, isolated.Isolated):
+    def disturb(self, how, whom):
+        for member in {"leader": [self.leader()], "follower": self.followers()[:1], "all": self.members}[whom]:
+            if how == "pause":
+                member.pause()
+            elif how == "cut":
+                self.cut_off(member)
+            else:
+                self.hang(member, whole=True)
+
+
+class Writer(threading.Thread):
+    """Stays with its member. Like a client library, it gives a connection up after two thirds of its timeout without an answer."""
+
+    def __init__(self, member, timeout_ms):
+        super().__init__(daemon=True)
+        self.member, self.timeout_ms = member, timeout_ms
+        self.written, self.lost_connections, self.lost_sessions, self.is_stopped = [0.0], 0, 0, False
+        self.start()
+
+    def run(self):
+        client = self.open()
+        while not self.is_stopped:
+            try:
+                client.set("/n", b"x")
+                self.written.append(time.monotonic())
+                client.get("/n")
+                time.sleep(0.05)
+            except OSError:
+                self.lost_connections += 1
+                try:
+                    client.connect(self.member.address)
+                except SessionLost:
+                    self.lost_sessions += 1
+                    client = self.open()
+
+    def open(self):
+        return self.member.connect(self.timeout_ms, patience=self.timeout_ms / 1500)
+
+
+def measure(ensemble, writers, how, whom, seconds):
+    """Lost connections for each timeout, lost sessions, elections, and the longest time in which no client's write was answered."""
+    def counts():
+        return [*(sum(it.lost_connections for it in writers if it.timeout_ms == ms) for ms in TIMEOUTS_MS),
+                sum(it.lost_sessions for it in writers), ensemble.leader().status()[1] >> 32]
+
+    before, began = counts(), time.monotonic()
+    ensemble.disturb(how, whom)
+    time.sleep(seconds)
+    ensemble.mend()
+    calm = time.monotonic() + 1.5
+    wait_for("all clients write", lambda: all(it.written[-1] > calm for it in writers), 60)
+    times = sorted(at for writer in writers for at in writer.written if at > began)
+    gap = max(after - first for first, after in itertools.pairwise([began, *times]))
+    return [*(now - then for now, then in zip(counts(), before, strict=True)), gap]
+
+
+def series(kind, how, whom, options):
+    with Disturbed([kind] * 3, tick=2000, disks=True) as ensemble:
+        with ensemble.leader().connect() as client:
+            client.create("/n")
+            if options.znodes:
+                client.load("/tree", options.znodes)
+        writers = [Writer(member, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
+        time.sleep(2)
+        results = [measure(ensemble, writers, how, whom, seconds) for seconds in options.seconds]
+        for writer in writers:
+            writer.is_stopped = True
+            writer.join()
+        return results
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    for name, choices in ("how", ("pause", "cut", "disk")), ("whom", ("leader", "follower", "all")), ("kinds", KINDS):
+        parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
+    parser.add_argument("--seconds", nargs="+", type=float, default=[0.2, 0.5, 1, 2, 5])
+    parser.add_argument("--znodes", type=int, default=0)
+    options, lost = parser.parse_args(), 0
+    isolated.enter(KINDS)
+    servers.exit_on_signal()
+    print("| disturbance | server | lost connections, 10 s | lost connections, 30 s | lost sessions | elections | seconds without writes |")
+    print("|---" * 7 + "|")
+    for how, whom, kind in itertools.product(options.how, options.whom, options.kinds):
+        results = series(kind, how, whom, options)
+        cells = (" ".join(str(round(it, 1)) for it in column) for column in zip(*results, strict=True))
+        print(f"| {how}, {whom} | {kind} | {' | '.join(cells)} |", flush=True)
+        lost += sum(sum(it[:2]) for it, seconds in zip(results, options.seconds, strict=True) if kind == "ringkeeper" and seconds <= 2)
+    sys.exit(f"ringkeeper has lost {lost} connections within 2 s" if lost else 0)
+
+
+main()
