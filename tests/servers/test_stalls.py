@@ -27,7 +27,7 @@ def test_a_wrong_digest_of_apache_costs_no_quorum_and_no_restart(ensemble):
 
 @pytest.mark.parametrize("must_cut", [False, True])
 def test_a_deposed_leader_keeps_its_clients_at_the_real_size(ensemble, must_cut):
-    three = ensemble(3, data="real", settings="ringkeeper.electionHoldMs=80000\n")
+    three = ensemble(3, data="real", settings="ringkeeper.electionHoldMs=80000\n4lw.commands.whitelist=*,rqld\n")
     if must_cut:
         # With this setting the leader takes its pause for harmless, and orders the write.
         three[3].settings = "ringkeeper.leaderTimeoutMs=60000\n"

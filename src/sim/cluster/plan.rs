@@ -18,8 +18,7 @@ use crate::rng::Rng;
 
 const DISK_BYTES_MIN: u64 = 1 << 20;
 
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(Default))]
+#[derive(Clone, Debug, Default)]
 pub struct Plan {
     /// Whether each member votes, by index.
     pub votes: Vec<bool>,
@@ -290,13 +289,8 @@ impl Plan {
             tree_bytes_max: draw_tree_limit(rng.clone().fork()),
             snapshots_by_bytes: rng.clone().fork().fork().chance(300),
             full_disk: rng.chance(100),
-            disk_bytes: None,
-            disk_files: None,
-            filled_disks: false,
             failing_snapshots: rng.chance(150),
-            corrupt_bytes: false,
             fault_interval_us: 800_000,
-            first_slice: 0,
             record_bytes_max: if rng.chance(150) { rng.between(4_000, 8_000) as usize } else { 2 << 20 },
             local_sessions: rng.chance(150),
             reconfigs: rng.chance(400),
@@ -307,11 +301,9 @@ impl Plan {
             backs_off: rng.chance(500),
             vote_again_ms: *rng.pick(&[2_000, 60_000]),
             shares_byte: rng.chance(200),
-            only_elections: false,
             repeats: rng.chance(400),
             leader_timeout_ms: rng.chance(200).then(|| rng.between(200, 450)),
-            reload_us: None,
-            is_scripted: false,
+            ..Plan::default()
         }
     }
 
