@@ -56,8 +56,9 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     let mut members = ensemble();
     let [(old, admin), others @ ..] = &mut members[..] else { unreachable!("there are three") };
     let (dirs, client) = (DataDirs::new(&old.data, &old.data), old.client().await);
+    let epoch = client.create("/before", b"", OPEN).await.unwrap().0.czxid >> 32;
     others.iter().for_each(|(other, _)| other.signal("STOP"));
-    let _unanswered = client.create(LOST, b"", OPEN);
+    let unanswered = client.create(LOST, b"", OPEN);
     until("the leader logs it", || {
         let journal = dirs.segments().ok()?.into_iter().filter_map(|it| fs::read(dirs.segment_path(it)).ok());
         journal.into_iter().find(|bytes| bytes.windows(LOST.len()).any(|it| it == LOST.as_bytes()))
@@ -76,7 +77,11 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     fs::remove_file(pipe).unwrap();
     drop(writer);
     until("it follows", || shows(*admin, "ringkeeper_has_leader 1").then_some(()));
-    assert_eq!(old.client().await.check_stat(LOST).await, Ok(None));
+    // The proposal is cut off. A client that is still connected gets its write in a later epoch.
+    let created = unanswered.await.ok().map(|(stat, _)| stat);
+    let found = old.client().await.check_stat(LOST).await.unwrap();
+    assert!(found.is_none_or(|stat| stat.czxid >> 32 > epoch), "{found:?}");
+    assert!(created.is_none() || created == found, "{created:?} {found:?}");
     for (mut server, _) in members {
         server.child.kill().and_then(|()| server.child.wait()).unwrap();
         fs::remove_dir_all(&server.data).unwrap();

@@ -92,7 +92,7 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             Invariant(40),
             |s| {
                 s.let_lead(0)?;
-                s.slow_down_disk(4, 1_500);
+                s.slow_down_disk(4, 1_900);
                 s.inject_lasting_fault(3, fault);
                 // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
                 s.restart(0)?;
