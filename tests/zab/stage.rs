@@ -505,6 +505,7 @@ impl Stage {
         actor.stalled = actor.stalled.take().map(|_| Vec::new());
         actor.stretches.clear();
         actor.vote.clear();
+        actor.closed.clear(); // The next process numbers its links anew.
         let is_its = |wire: &mut Wire| wire.ends.iter().any(|(at, _)| *at == member);
         for wire in self.wires.extract_if(.., is_its).collect::<Vec<_>>() {
             let (other, link) = wire.ends[usize::from(wire.ends[0].0 == member)];
