@@ -93,9 +93,11 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             |s| {
                 s.let_lead(0)?;
                 s.slow_down_disk(4, 1_900);
-                s.inject_lasting_fault(3, fault);
                 // Member 4 is elected and gives up, then member 3. Member 4 must not be back for the third election.
                 s.restart(0)?;
+                s.wait(600)?; // Member 3 has written its promise to member 4, so it can still be elected.
+                s.inject_lasting_fault(3, fault);
+                s.cut(3, 4); // Nor is the disk of member 4 kept busy by a promise to member 3.
                 s.must_go_on_without(&[(4, LastingFault::DiskIsSlow), (3, fault)])
             },
         );
