@@ -69,13 +69,13 @@ basics() {
 
 # What tests of real processes call, and a minimal Debian lacks.
 tools() {
-    need kill:procps xz:xz-utils
+    need kill:procps xz:xz-utils ip:iproute2
 }
 
 # The same for those that make networks and disks.
 system() {
     tools
-    need ip:iproute2 mkfs.ext4:e2fsprogs mount:mount fsfreeze:util-linux
+    need mkfs.ext4:e2fsprogs mount:mount fsfreeze:util-linux
 }
 
 valgrind() {
