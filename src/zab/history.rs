@@ -104,6 +104,16 @@ impl History {
         self.last = last;
     }
 
+    /// The transactions above `committed` turn out to have no quorum yet.
+    #[doc(hidden)]
+    pub fn forget_above(&mut self, committed: Zxid) {
+        while let Some((_, record)) = self.records.pop_back_if(|(zxid, _)| *zxid > committed) {
+            self.bytes -= record.len();
+        }
+        self.seams.retain(|(_, first)| *first <= committed);
+        self.last = committed;
+    }
+
     /// The state is at `last`. The cache is emptied unless it ends there.
     pub fn restart_if_not_at(&mut self, last: Zxid) {
         if self.last != last {

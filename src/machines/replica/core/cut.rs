@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use ringkeeper_state::mail::{Answer, Past, ToShard};
 use ringkeeper_state::session::{Owner, SessionTable};
-use ringkeeper_wire::base::{Origin, ShardId, Zxid};
+use ringkeeper_wire::base::{Origin, SessionId, ShardId, Zxid};
 
 use super::Core;
 use super::waiting::ReleaseQueue;
@@ -21,10 +21,18 @@ pub struct Cut {
     trees: Vec<Past>,
 }
 
+/// A session whose createSession is among the cut proposals.
+pub struct CutSession {
+    pub session: SessionId,
+    pub origin: Origin,
+    pub opened_ms: i32,
+    pub live_ms: i32,
+}
+
 impl Core {
     /// As [`Core::replace`], for a state that is a prefix of the present one. Sessions keep their connections, but for
-    /// those in `lost`. Connections whose sessions the state lacks are added to `lost`.
-    pub fn cut_to(&mut self, state: State, lost: &mut BTreeSet<Origin>, out: &mut Effects) -> Cut {
+    /// those in `lost`. Also returns the connected sessions that the state lacks.
+    pub fn cut_to(&mut self, state: State, lost: &BTreeSet<Origin>, out: &mut Effects) -> (Cut, Vec<CutSession>) {
         let cut = Cut {
             at: state.zxid.max(self.last_committed),
             entries: std::mem::take(&mut self.waiting),
@@ -33,20 +41,22 @@ impl Core {
         let before = std::mem::replace(&mut self.sessions, SessionTable::new(self.settings.tick_ms));
         self.replace(state, out);
         self.last_committed = cut.at;
+        let mut unlogged = Vec::new();
         for (session, opened_ms) in before.iter() {
             let Some(origin) = before.owner(session).and_then(Owner::conn).filter(|it| !lost.contains(it)) else {
                 continue;
             };
+            let live_ms = before.live_timeout_ms(session).unwrap_or(opened_ms);
             match self.sessions.touch(
                 session,
                 self.expiry_clock.now(),
-                before.live_timeout_ms(session).unwrap_or(opened_ms),
+                live_ms,
             ) {
                 true => self.sessions.set_owner(session, Some(Owner::Conn(origin))),
-                false => _ = lost.insert(origin),
+                false => unlogged.push(CutSession { session, origin, opened_ms, live_ms }),
             }
         }
-        cut
+        (cut, unlogged)
     }
 }
 

@@ -1,5 +1,7 @@
 //! Short pauses and cuts, slow disks, and members that flap.
 
+use ringkeeper_wire::base::open_acl;
+
 use super::script::{CLIENT, set};
 use super::*;
 use crate::cluster::hiccups::Hiccup;
@@ -53,6 +55,51 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
             s.ask(0, vec![set(b"elsewhere"); 600]);
             s.wait(2_000)?;
             s.heal();
+            s.within(1_000, 62, |s| s.write(b"third"))
+        });
+    }
+}
+
+#[test]
+fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
+    let plan = Plan { local_sessions: true, ..calm() };
+    scenario(&plan, "a cut upgrade is repeated", Invariant(62), |s| {
+        let [leader] = s.roles();
+        s.connect_for(leader, 10_000)?;
+        s.write(b"as a local session")?;
+        s.wait(500)?;
+        s.isolate(leader);
+        s.submit(Op::Create {
+            code: 1,
+            path: "/lock".into(),
+            data: None,
+            acl: Some(open_acl().to_vec()),
+            flags: 1,
+            ttl: 0,
+        });
+        s.wait(2_000)?;
+        s.heal();
+        s.within(1_000, 62, |s| s.write(b"as a global one"))
+    });
+}
+
+#[test]
+fn a_follower_returns_with_outstanding_proposals() {
+    for loses_leader in [false, true] {
+        scenario(&calm(), "a returning follower keeps outstanding proposals", Invariant(62), |s| {
+            let [leader, follower, other] = s.roles();
+            s.connect_for(follower, 10_000)?;
+            s.wait(1_500)?;
+            s.plan.reload_us = Some(2_000_000);
+            s.stall_disk(leader, 300);
+            s.stall_disk(other, 300);
+            s.ask(CLIENT, vec![set(b"first"), Op::Sync { path: "/".into() }, set(b"second")]);
+            s.wait(20)?;
+            s.reset_link(follower, leader)?;
+            s.wait(200)?;
+            if loses_leader {
+                s.stop(leader);
+            }
             s.within(1_000, 62, |s| s.write(b"third"))
         });
     }

@@ -331,7 +331,15 @@ impl Member {
         let to = state.zxid.max(cx.core.last_committed);
         let mut lost = self.forwarding.on_cut(to, cx.core.waiting.cut_behind(to));
         lost.extend(self.grants.take_behind(to));
-        let mut cut = cx.core.cut_to(state, &mut lost, cx.out);
+        let (mut cut, sessions) = cx.core.cut_to(state, &lost, cx.out);
+        for it in sessions {
+            let was_local = self.settings.local_sessions && cx.core.session_ids.has_given(it.session);
+            if was_local && mark("a cut upgrade is repeated") {
+                self.clients.repeat_upgrade(&it, &mut self.forwarding, cx.core);
+            } else {
+                lost.insert(it.origin);
+            }
+        }
         self.read_view(cx.core, cx.now, cx.out);
         self.learner_sync.restart(cx.core.last_proposed);
         cut.copy_tree(cx.core);

@@ -24,6 +24,7 @@ use ringkeeper_wire::codec::{Reader, Writer};
 
 use super::shutdown::Shutdown;
 use crate::replica::EnsembleSettings;
+use crate::replica::core::cut::CutSession;
 use crate::replica::core::{Admitted, Core};
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::{Forwarding, PendingSync};
@@ -190,6 +191,15 @@ impl Clients {
             return self.order_upgrade(session, timeout_ms, cx);
         }
         forwarding.create_session(session, timeout_ms, None, role.learner(), cx);
+    }
+
+    /// The session is an upgrading one again.
+    pub fn repeat_upgrade(&mut self, cut: &CutSession, forwarding: &mut Forwarding, core: &Core) {
+        let CutSession { session, origin, opened_ms, live_ms } = *cut;
+        self.local.open(session, opened_ms, origin, core.expiry_clock.now());
+        self.local.renew(session, live_ms, origin, core.expiry_clock.now());
+        self.local.upgrade(session);
+        forwarding.repeat_upgrade(session, opened_ms);
     }
 
     /// On the leader: logs a session whose upgrade has begun.

@@ -103,6 +103,12 @@ impl LearnerSync {
         }
     }
 
+    /// Undoes [`LearnerSync::keep_uncommitted`]: the same leader still waits for a quorum for these proposals.
+    pub fn reopen(&mut self, committed: Zxid, outstanding: VecDeque<(Zxid, Bytes)>) {
+        self.history.forget_above(committed);
+        self.uncommitted = outstanding;
+    }
+
     /// The state was replaced by one that ends at `last`.
     pub fn restart(&mut self, last: Zxid) {
         self.uncommitted.clear();

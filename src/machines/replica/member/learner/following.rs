@@ -18,6 +18,7 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
 use super::dialling::{LeaderConnection, PROBE_EVERY_MS, Probe};
+use super::rejoin::Rejoin;
 use super::sync::Synchronization;
 use crate::replica::member::clients::leases::LeaseRequests;
 use crate::replica::member::events::Context;
@@ -28,6 +29,7 @@ pub struct Following {
     pub learner: Learner,
     pub connection: LeaderConnection,
     pub sync: Synchronization,
+    pub rejoin: Option<Rejoin>,
     pub lease_requests: LeaseRequests,
     /// A request for a lease has been answered, which shows what kind the leader is of.
     pub has_lease: bool,
@@ -54,6 +56,7 @@ impl Following {
             learner,
             connection,
             sync: Synchronization::default(),
+            rejoin: None,
             lease_requests: LeaseRequests::default(),
             has_lease: false,
             master: None,

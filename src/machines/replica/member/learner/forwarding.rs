@@ -138,6 +138,12 @@ pub enum Requester {
     Observer(LinkId),
 }
 
+fn creation(session: SessionId, timeout_ms: i32, client: Option<Origin>) -> (Forwarded, PendingWrite) {
+    let (op, xid) = (OpCode::CreateSession, Xid(0));
+    let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
+    (Forwarded { session, cxid: xid, op: op.code(), body }, PendingWrite { client, xid, op, timeout_ms, refusal: None })
+}
+
 // To the leader.
 impl Forwarding {
     pub fn write(
@@ -189,10 +195,7 @@ impl Forwarding {
         learner: &mut Learner,
         cx: &mut Context<'_>,
     ) {
-        let op = OpCode::CreateSession;
-        let body = Bytes::copy_from_slice(&timeout_ms.to_be_bytes());
-        let request = Forwarded { session, cxid: Xid(0), op: op.code(), body };
-        let pending = PendingWrite { client, xid: Xid(0), op, timeout_ms, refusal: None };
+        let (request, pending) = creation(session, timeout_ms, client);
         self.write(request, AuthIds::default(), pending, learner, cx);
     }
 
@@ -249,8 +252,9 @@ impl Forwarding {
         let writes = self.writes.values().flatten().map(|sent| (sent.place, &sent.request));
         let syncs = self.syncs.iter().map(|sent| (sent.place, &sent.request));
         let revalidations = self.revalidations.values().flatten().map(|sent| (sent.place, &sent.request));
-        let all: BTreeMap<u64, &LeaderRequest> = writes.chain(syncs).chain(revalidations).collect();
-        cx.steps.learner(|out| all.into_values().for_each(|request| request.send(learner, out)));
+        let mut all = Vec::from_iter(writes.chain(syncs).chain(revalidations));
+        all.sort_by_key(|(place, _)| *place);
+        cx.steps.learner(|out| all.into_iter().for_each(|(_, request)| request.send(learner, out)));
     }
 }
 
@@ -328,6 +332,13 @@ impl Forwarding {
         answers.into_iter().filter(is_lost).map(|(_, answer)| answer.to).collect()
     }
 
+    /// The upgrade of a local session was cut. It is sent again before all else.
+    pub fn repeat_upgrade(&mut self, session: SessionId, timeout_ms: i32) {
+        let (request, pending) = creation(session, timeout_ms, None);
+        let request = LeaderRequest::Forwarded(request, AuthIds::default());
+        self.writes.entry(session).or_default().push_front(InFlight { place: 0, request, pending });
+    }
+
     /// Whether a reconfiguration is under way. A leader may keep that request for a while without ordering it.
     pub fn has_reconfig(&self) -> bool {
         self.writes.values().flatten().any(|sent| sent.pending.op == OpCode::Reconfig)
@@ -378,7 +389,7 @@ impl Forwarding {
         let handshake = |origin, session, timeout_ms| {
             Unanswered::Handshake(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })
         };
-        let mut all = BTreeMap::new();
+        let mut all = Vec::new();
         for InFlight { place, request, pending } in writes.into_values().flatten() {
             let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = request else { continue };
             let PendingWrite { client, xid, op, timeout_ms, .. } = pending;
@@ -387,7 +398,7 @@ impl Forwarding {
                 (Some(origin), OpCode::CreateSession) => handshake(origin, SessionId::NONE, timeout_ms),
                 (Some(origin), _) => Unanswered::Write(Submit { origin, session, xid, op, body, ids }),
             };
-            all.insert(place, request);
+            all.push((place, request));
         }
         all.extend(syncs.into_iter().filter_map(|it| Some((it.place, Unanswered::Sync(it.pending.into_answer()?)))));
         for (session, sent) in revalidations {
@@ -396,7 +407,8 @@ impl Forwarding {
                 Requester::Observer(_) => None,
             }));
         }
-        all.into_values().chain(held.into_values().flatten().map(Unanswered::Handshake)).collect()
+        all.sort_by_key(|(place, _)| *place);
+        all.into_iter().map(|(_, request)| request).chain(held.into_values().flatten().map(Unanswered::Handshake)).collect()
     }
 }
 

@@ -13,6 +13,7 @@ pub mod dialling;
 pub mod following;
 pub mod forwarding;
 mod matching;
+mod rejoin;
 pub mod sync;
 
 use std::net::IpAddr;
@@ -77,7 +78,11 @@ impl Member {
                 tracing::info!(mode = "Diff", after = %cx.core.last_proposed, "synchronizing");
                 self.role.following().keep_history(cx.core.last_proposed);
             }
-            LearnerEffect::Truncate { to } => self.role.following().truncate(to, cx),
+            LearnerEffect::Truncate { to } => self.on_truncate(to, cx),
+            LearnerEffect::Proposal { zxid, record } if self.is_rejoining() => self.on_repeated(zxid, record, cx),
+            LearnerEffect::Settle { .. } | LearnerEffect::Inform { .. } if self.is_rejoining() => {
+                self.leave_role("the leader lacks proposals of its own epoch", cx);
+            }
             LearnerEffect::Snapshot { zxid } => self.role.following().sync.await_snapshot(zxid, cx.core),
             LearnerEffect::Stream { bytes } => self.on_snapshot_bytes(&bytes, cx),
             LearnerEffect::Proposal { zxid, record } => {
