@@ -4,6 +4,7 @@
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod journal;
+pub mod listings;
 pub mod mail;
 pub mod prep;
 pub mod session;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
+use ringkeeper_state::listings::NameExchange;
 use ringkeeper_state::mail::metrics::{Limit, Metrics};
 use ringkeeper_state::watch::{Mode, WatchTable};
 pub use ringkeeper_wire::base::Allowance;
@@ -20,15 +21,18 @@ use super::conn::{Conn, Phase};
 use super::long_reply::PIECE_BYTES;
 use super::{Effects, Settings, Shard};
 
-/// The memory that the clients of all shards take, as each shard reported it in its last `on_tick`.
+/// The memory that the clients of all shards take, as each shard reported it in its last `on_tick`; and their
+/// listings.
 #[derive(Clone, Debug, Default)]
-pub struct Pool(Arc<AtomicUsize>);
+pub struct Pool(Arc<AtomicUsize>, NameExchange);
 
 /// One shard's part of the [`Allowance`].
 #[derive(Debug, Default)]
 pub(super) struct AllowanceShare {
     /// The limit until the next `on_tick`, with what is borrowed.
     pub memory_bytes: usize,
+    /// This shard's part of what the clients of all shards have left.
+    spare_bytes: usize,
     watches: usize,
     client_watches: usize,
     identities: usize,
@@ -42,6 +46,7 @@ impl AllowanceShare {
         let share = |total: usize| total.div_ceil(usize::from(settings.shard_count.max(1)));
         AllowanceShare {
             memory_bytes: share(memory_bytes),
+            spare_bytes: share(memory_bytes),
             watches: share(watches),
             client_watches,
             identities,
@@ -58,12 +63,18 @@ impl AllowanceShare {
     /// Reports `used` to the pool. Until the next tick this shard may grow by its part of what is free, so that all can
     /// do so at once.
     pub(super) fn borrow(&mut self, settings: &Settings, used: usize) {
-        let Some((Pool(all), told)) = &mut self.pool else { return };
+        let Some((Pool(all, _), told)) = &mut self.pool else { return };
         let more = used.wrapping_sub(std::mem::replace(told, used));
         let all = all.fetch_add(more, Relaxed).wrapping_add(more);
         let (total, shards) = (settings.allowance.memory_bytes, usize::from(settings.shard_count.max(1)));
-        let wanted = (used + total.saturating_sub(all) / shards).saturating_sub(all.saturating_sub(total));
+        self.spare_bytes = total.saturating_sub(all) / shards;
+        let wanted = (used + self.spare_bytes).saturating_sub(all.saturating_sub(total));
         self.memory_bytes = wanted.max(total.div_ceil(shards));
+    }
+
+    /// The names of listed parents get a part of what the clients leave, so they never cost a client its connection.
+    pub(super) fn for_listings(&self, used: usize) -> usize {
+        self.spare_bytes.min(self.memory_bytes.saturating_sub(used)) / 2
     }
 
     /// Whether `more` bytes fit beside the `used` ones. Borrows them at once if need be: a long read grows faster than
@@ -117,6 +128,9 @@ impl Shard {
     #[doc(hidden)]
     pub fn in_pool(mut self, pool: &Pool) -> Shard {
         self.allowance.pool = Some((pool.clone(), 0));
+        if self.settings.shard_count > 1 {
+            self.listings.share_through(pool.1.clone());
+        }
         self
     }
 
@@ -132,23 +146,25 @@ impl Shard {
 
     /// The memory that this shard's clients take, in bytes.
     pub(super) fn client_memory(&self) -> usize {
-        let shared = self.word_requests.bytes + self.name_indexes.bytes();
-        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + shared
+        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + self.word_requests.bytes
     }
 
-    /// While all clients together take too much memory, drops the indexes of pages, then closes the callers of
+    /// While all clients together take too much memory, drops the names of listed parents, then closes the callers of
     /// four-letter words, then refuses pending reads, then closes the largest connections.
     #[inline]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
-        if self.client_memory() > self.allowance.memory_bytes {
+        if self.client_memory() + self.listings.memory() > self.allowance.memory_bytes {
             self.close_largest(now, out);
         }
     }
 
     #[cold]
     fn close_largest(&mut self, now: Now, out: &mut Effects) {
+        self.listings.trim(self.allowance.for_listings(self.client_memory()), now.mono);
+        if self.client_memory() <= self.allowance.memory_bytes {
+            return;
+        }
         self.conns.trim();
-        while self.client_memory() > self.allowance.memory_bytes && self.name_indexes.drop_oldest(|_| true) {}
         while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
         while self.client_memory() > self.allowance.memory_bytes && self.drop_largest_read(PIECE_BYTES, now, out) {}
         let taken = |c: &Conn| (c.memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);

@@ -26,6 +26,9 @@ pub const REQUEST: Cost = 500;
 /// The cost of reading a znode or listing a name: probably one cache miss.
 pub const ENTRY: Cost = 100;
 
+/// The cost of reading a name and sorting it in.
+pub const SORTING: Cost = 2 * ENTRY;
+
 /// The cost of setting a watch again: a lookup of a znode, and a few cache misses.
 pub const WATCH: Cost = 500;
 
@@ -124,9 +127,6 @@ impl Shard {
             if self.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
-            if self.name_indexes.has_garbage() {
-                self.name_indexes.tidy(self.settings.entries_at_once, now.mono);
-            }
             if self.barriers.is_due() {
                 self.ask_for_barrier(out);
             }
@@ -173,7 +173,7 @@ impl Shard {
     }
 
     /// Whether work is deferred: requests that have come already, many watches of closed connections, lists for
-    /// four-letter words, a read barrier to ask for, or names to free. The driver gets no other notice of it, so its
+    /// four-letter words, or a read barrier to ask for. The driver gets no other notice of it, so its
     /// next turn must follow at once.
     #[inline]
     pub fn has_left(&self) -> bool {
@@ -187,12 +187,15 @@ impl Shard {
             || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
             || self.word_requests.has_work()
             || self.barriers.is_due()
-            || self.name_indexes.has_garbage()
     }
 
-    /// Defers the remaining requests of this connection to a later turn.
+    /// Defers the remaining requests of this connection to a later turn, or until its lent reply is sent.
     pub(super) fn defer(&mut self, conn: ConnId) {
         if let Some(c) = self.conns.get_mut(conn).filter(|c| !c.is_deferred) {
+            if c.is_lending() {
+                self.blocked.insert(conn);
+                return;
+            }
             c.is_deferred = true;
             self.metrics.meet(Limit::Turn);
             self.budget.deferred.push_back(conn);
@@ -205,9 +208,7 @@ impl Shard {
         let reader = &mut Reader::new(payload.get(RequestHeader::BYTES..).unwrap_or_default());
         let answer = match op {
             Some(OpCode::GetData) => node(reader).map_or(0, |node| bytes(node.data().map_or(0, <[u8]>::len))),
-            Some(OpCode::GetChildren | OpCode::GetChildren2) => {
-                node(reader).map_or(0, |node| node.num_children() as Cost * ENTRY)
-            }
+            Some(OpCode::GetChildren | OpCode::GetChildren2) => node(reader).map_or(0, |node| self.listing_cost(&node)),
             // The real cost is not known, so no other request may be queued with this one.
             Some(OpCode::GetEphemerals | OpCode::MultiRead | OpCode::SetWatches | OpCode::SetWatches2) => {
                 self.budget.queue_cost_max()

@@ -13,6 +13,7 @@ use ringkeeper_wire::codec::reply;
 use ringkeeper_wire::codec::request::PlainRead;
 
 use super::budget::{self, Cost, TurnBudget};
+use super::lending::LENT_BYTES_MIN;
 use super::queue::Pending;
 use super::serve::{Answered, RequestMeta, View, count_read};
 use super::{Effects, Shard};
@@ -111,6 +112,7 @@ impl Shard {
             && !(is_throttled || budget.is_visit_over())
             && let Some((_, node)) = tree.get_prefetched(read.path)
             && view.may_read(&node)
+            && node.znode().data_len() < LENT_BYTES_MIN
             && !budget.defers(|| cost(&read, payload, &node))
         {
             budget.charge(budget::bytes(payload.len()));
@@ -166,6 +168,7 @@ impl Shard {
             && !budget.is_visit_over()
             && let Some(node) = tree.get_near(*slot, read.path)
             && view.may_read(&node)
+            && node.znode().data_len() < LENT_BYTES_MIN
         {
             burst.answer(&read, &node, &mut c.output, metrics, budget);
             outstanding.remove(payload.len());

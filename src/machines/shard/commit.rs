@@ -65,19 +65,17 @@ impl Shard {
     #[inline(always)]
     pub(super) fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
         match change {
-            Change::Insert { node, .. } => {
+            Change::Insert { node, parent_pzxid, .. } => {
                 self.tree.absorb(change);
                 self.count_write(change, node, node.data_len());
                 self.count_ttl(node, Counter::TtlNodeCreatedCount);
-                if !self.name_indexes.is_empty() {
-                    self.name_indexes.on_inserted(node.path());
-                }
+                self.listings.on_changed(node.path_bytes(), true, *parent_pzxid);
                 if !self.watches.is_empty() {
                     self.fire(EventKind::NodeCreated, node.path(), zxid, now, out);
                     self.fire_parent(node.path(), zxid, now, out);
                 }
             }
-            Change::Remove { node, .. } => {
+            Change::Remove { node, parent_pzxid } => {
                 if !self.watches.is_empty() {
                     self.fire(EventKind::NodeDeleted, node.path(), zxid, now, out);
                     self.fire_parent(node.path(), zxid, now, out);
@@ -85,9 +83,7 @@ impl Shard {
                 self.tree.absorb(change);
                 self.count_write(change, node, 0);
                 self.count_ttl(node, Counter::TtlNodeDeletedCount);
-                if !self.name_indexes.is_empty() {
-                    self.name_indexes.on_removed(node.path());
-                }
+                self.listings.on_changed(node.path_bytes(), false, *parent_pzxid);
             }
             Change::SetData { node, .. } => {
                 self.tree.absorb(change);
@@ -263,7 +259,7 @@ impl Shard {
             if c.has_nothing_to_serve() {
                 return;
             }
-            if c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES {
+            if c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || c.is_lending() {
                 self.blocked.insert(conn);
                 return;
             }

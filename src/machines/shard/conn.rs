@@ -83,6 +83,8 @@ pub struct Conn {
     /// Received bytes that could not be served yet.
     pub input: Vec<u8>,
     pub output: Vec<u8>,
+    /// The driver sends long replies from where their bytes lie; see `lending.rs`.
+    pub may_lend: bool,
     pub replies: Replies,
     /// The request that is being answered in slices. The others wait behind it.
     pub sliced: Option<Box<Sliced>>,
@@ -199,6 +201,7 @@ impl Conn {
             counted_bytes: 0,
             input: Vec::new(),
             output: Vec::new(),
+            may_lend: false,
             replies: Replies::None,
             sliced: None,
             queue: RequestQueue::default(),
@@ -261,6 +264,18 @@ impl Conn {
     #[inline]
     pub fn has_nothing_to_serve(&self) -> bool {
         self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted(_)))
+    }
+
+    /// Whether a long reply waits for the driver.
+    #[inline]
+    pub fn is_lending(&self) -> bool {
+        matches!(self.sliced.as_deref(), Some(Sliced::Reply(_))) && self.may_lend
+    }
+
+    /// Where a frame goes that must not land before or inside an unfinished reply.
+    #[inline]
+    pub fn output_behind_reply(&mut self) -> &mut Vec<u8> {
+        self.sliced.as_mut().and_then(|sliced| sliced.events()).unwrap_or(&mut self.output)
     }
 
     /// Frees the empty buffers that are kept for the next request. Its memory must be counted again.

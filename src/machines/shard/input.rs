@@ -82,6 +82,7 @@ impl Shard {
             Ok(Hello::Wide(payload, used)) => {
                 self.metrics.count_extra(Extra::WideConnections);
                 let Some(c) = self.conns.get_mut(conn) else { return 0 };
+                c.may_lend = false; // Its replies are rewritten in the output.
                 c.extras.used().wide.get_or_insert_default().narrow(&bytes[used..], &mut c.input);
                 self.on_handshake(conn, &payload, now, out);
                 return bytes.len();

@@ -115,7 +115,7 @@ impl Shard {
     fn touch_paused(&mut self, now: Instant) {
         for slot in self.paused.clone() {
             let Some(c) = self.conns.in_slot(slot) else { continue };
-            let is_stuck = c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES;
+            let is_stuck = c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || c.is_lending();
             if c.phase != Phase::Live || (is_stuck && c.last_active.plus_ms(Self::TICK_MS) < now) {
                 continue;
             }

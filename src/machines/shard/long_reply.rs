@@ -2,9 +2,13 @@
 //! turn copies all of it.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
+use ringkeeper_state::listings::{NamePiece, SortedNames};
 use ringkeeper_state::tree::Znode;
-use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::base::{ErrorCode, Xid, Zxid};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::{Writer, reply};
 
 /// About so many bytes are allocated together, and given to a connection in one slice.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -16,12 +20,14 @@ const SHARED_BYTES_MIN: usize = 1024;
 enum Piece {
     Bytes(Vec<u8>),
     Value(Znode),
+    Names(Arc<NamePiece>),
 }
 
 impl Piece {
     fn bytes(&self) -> &[u8] {
         match self {
             Piece::Bytes(bytes) => bytes,
+            Piece::Names(names) => names.bytes(),
             Piece::Value(znode) => znode.data().unwrap_or_default(),
         }
     }
@@ -68,6 +74,46 @@ impl Pieces {
         self.close();
         self.push(Piece::Value(znode.clone()));
         0
+    }
+
+    /// Writes the names as a vector of strings. Returns how many bytes were copied, or what is worth as much.
+    pub fn names(&mut self, names: &SortedNames) -> usize {
+        self.writer().i32(names.count() as i32);
+        if names.wire_bytes() < SHARED_BYTES_MIN {
+            names.pieces().iter().for_each(|piece| self.open.extend_from_slice(piece.bytes()));
+            return names.wire_bytes();
+        }
+        self.close();
+        self.closed.extend(names.pieces().iter().cloned().map(Piece::Names));
+        self.closed_bytes += names.wire_bytes();
+        names.pieces().len() * size_of::<Piece>()
+    }
+
+    /// Appends the head of the reply whose record these pieces are. Returns the length of the whole frame.
+    pub fn write_head(&self, output: &mut Vec<u8>, xid: Xid, zxid: Zxid, error: Option<ErrorCode>) -> usize {
+        let (start, bytes) = (output.len(), reply::HEAD_BYTES + self.len());
+        reply::reply(output, xid, zxid, error, |_| {});
+        output[start..][..LENGTH_BYTES].copy_from_slice(&((bytes - LENGTH_BYTES) as i32).to_be_bytes());
+        bytes
+    }
+
+    /// The bytes that have not been moved out or skipped.
+    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        let mut moved = self.moved;
+        self.closed.iter().map(move |piece| &piece.bytes()[std::mem::take(&mut moved)..]).chain([&self.open[..]])
+    }
+
+    /// Drops `count` bytes at the front. Returns whether those were the last.
+    pub fn skip(&mut self, count: usize) -> bool {
+        self.moved += count;
+        while let Some(piece) = self.closed.pop_front_if(|piece| piece.bytes().len() <= self.moved) {
+            self.moved -= piece.bytes().len();
+            self.closed_bytes -= piece.bytes().len();
+        }
+        if self.closed.is_empty() {
+            self.open.drain(..std::mem::take(&mut self.moved));
+        }
+        self.len() == 0
     }
 
     pub fn append(&mut self, other: Pieces) {

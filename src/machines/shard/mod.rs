@@ -4,6 +4,7 @@
 //! ```text
 //!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)
 //!                                                  -> burst.rs (the same for plain reads, many at a time)
+//!                                                  -> large_reads.rs, lending.rs (many children, long values)
 //!                                                  -> wider_reads.rs, pages.rs (multiRead, and lists beyond ZooKeeper's)
 //!                                                     reading.rs, later_events.rs, long_reply.rs (their slices)
 //!                                                  -> oversized.rs (requests above jute.maxbuffer)
@@ -28,10 +29,11 @@ mod conn;
 mod console;
 mod input;
 mod keeper_writes;
+mod large_reads;
 mod later_events;
+mod lending;
 mod liveness;
 mod long_reply;
-mod name_index;
 mod outstanding;
 mod oversized;
 mod pages;
@@ -70,10 +72,10 @@ use conn::{Conn, Phase, Replies, Slots};
 pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 use keeper_writes::KeeperRequests;
 use liveness::Touches;
-use name_index::NameIndexes;
 use outstanding::Outstanding;
 use queue::Pending;
 use ringkeeper_auth::sasl::TicketOrder;
+use ringkeeper_state::listings::Listings;
 use ringkeeper_state::mail::metrics::{Counter, Metrics, Summary};
 use ringkeeper_state::mail::{Lease, Service, Sizes, ToReplica, ToShard};
 use ringkeeper_state::tree::Tree;
@@ -109,7 +111,7 @@ pub struct Shard {
     allowance: AllowanceShare,
     word_requests: WordRequests,
     barriers: Barriers,
-    name_indexes: NameIndexes,
+    listings: Listings,
     keeper_requests: KeeperRequests,
     /// Every voter could order Keeper's writes.
     has_keeper_writes: bool,
@@ -193,12 +195,13 @@ impl Shard {
     /// A shard that serves `tree`, the state at `applied`. The tree has its own index, but shares the znodes' content.
     pub fn new(settings: Settings, tree: Tree, applied: Zxid, now: Instant) -> Shard {
         let bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
+        let allowance = AllowanceShare::new(&settings);
         Shard {
             outstanding: Outstanding::new(&settings),
-            allowance: AllowanceShare::new(&settings),
             word_requests: WordRequests::default(),
             barriers: Barriers::default(),
-            name_indexes: NameIndexes::default(),
+            listings: Listings::new(tree.rules().secret, allowance.for_listings(0)),
+            allowance,
             keeper_requests: KeeperRequests::new(),
             has_keeper_writes: false,
             withheld_flags: KeeperFlags::default(),
@@ -290,7 +293,7 @@ impl Shard {
             ToShard::Reset(past) => {
                 std::mem::take(&mut self.pending_reads).into_iter().for_each(|conn| self.close(conn, out));
                 (self.tree, self.applied) = (past.tree, past.zxid);
-                while self.name_indexes.drop_oldest(|_| true) {}
+                self.listings.on_tree_replaced(false);
             }
             ToShard::Survey { ticket, kind } => self.on_survey(ticket, kind, out),
             ToShard::Report { conn, kind, report } => self.on_report(conn, kind, report, now, out),
@@ -349,7 +352,7 @@ impl Shard {
         self.tick_word_replies(now, out);
         self.allowance.borrow(&self.settings, self.client_memory());
         self.report_slow(now.mono, out);
-        self.name_indexes.tidy(0, now.mono);
+        self.listings.trim(self.allowance.for_listings(self.client_memory()), now.mono);
         self.release_stalled(now, out);
     }
 
@@ -381,7 +384,7 @@ impl Shard {
         if let Some(wide) = c.extras.wide() {
             wide.on_sent(c.output.len());
         }
-        if !c.output.is_empty() {
+        if !c.output.is_empty() || c.is_lending() {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.conns.free(conn);

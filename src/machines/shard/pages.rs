@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use ringkeeper_state::listings::{Claim, Listed, Slice};
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::tree::Node;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Stat, limits};
@@ -10,14 +11,10 @@ use ringkeeper_wire::codec::extension::{Details, ListForm, Page};
 use ringkeeper_wire::codec::jute::STAT_BYTES;
 use ringkeeper_wire::codec::{Writer, reply};
 
-use super::budget::{Cost, ENTRY};
-use super::name_index::NAME_BYTES;
+use super::budget::{Cost, ENTRY, SORTING};
 use super::serve::{RequestMeta, View};
 use super::slices::Sliced;
 use super::{Effects, Shard};
-
-/// The cost of sorting one name in.
-const SORTING: Cost = 4 * ENTRY;
 
 /// A reply's header, the parent's stat, and the counts of the lists, generously.
 const FIXED_BYTES: usize = 128;
@@ -66,13 +63,12 @@ pub fn write_list(w: &mut Writer<'_>, children: &[Child<'_>], parent: &Stat, sha
     }
 }
 
-/// A page that waits for the index of its znode.
+/// A page that waits for the sorted names of its parent.
 #[derive(Debug)]
 pub(super) struct PendingPage {
     meta: RequestMeta,
     page: Page<'static>,
-    /// An index was begun for it. If that is gone, it has found no room.
-    has_begun: bool,
+    claim: Claim,
 }
 
 impl PendingPage {
@@ -85,15 +81,11 @@ impl Shard {
     pub(super) fn serve_page(&mut self, conn: ConnId, meta: RequestMeta, page: Page<'_>, now: Now, out: &mut Effects) {
         let (path, after) = (Cow::Owned(page.path.into_owned()), Cow::Owned(page.after.into_owned()));
         let page = Page { path, after, limit: page.limit, details: page.details };
-        if let Some(pending) = self.page_slice(conn, PendingPage { meta, page, has_begun: false }, now, out)
-            && let Some(c) = self.conns.get_mut(conn)
-        {
-            c.sliced = Some(Box::new(Sliced::Page(pending)));
-            self.defer(conn);
-        }
+        let rest = self.page_slice(conn, PendingPage { meta, page, claim: Claim::Evict }, now, out);
+        self.continue_later(conn, rest.map(Sliced::Page));
     }
 
-    /// Answers, or works on the index and returns the request.
+    /// Answers, or works on the names and returns the request.
     pub(super) fn page_slice(
         &mut self,
         conn: ConnId,
@@ -101,63 +93,36 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<PendingPage> {
-        let is_ready = self.prepare_page(conn, &pending, now);
-        if is_ready == Ok(false) {
-            return Some(PendingPage { has_begun: true, ..pending });
-        }
-        let PendingPage { meta, page, .. } = pending;
-        let Shard { conns, tree, settings, budget, name_indexes, applied, .. } = self;
+        let PendingPage { meta, page, claim } = pending;
+        let Shard { conns, tree, settings, budget, listings, metrics, applied, .. } = self;
         let c = conns.get_mut(conn)?;
         let (view, start) = (View { tree, rules: &settings.auth, ids: &c.ids }, c.output.len());
+        let parent = if page.limit > 0 { view.readable(&page.path) } else { Err(ErrorCode::BadArguments) };
+        let mut slice = Slice::of(settings.entries_at_once);
+        let listed = parent.ok().map(|parent| listings.get(tree, &parent, claim, &mut slice, now.mono));
+        budget.charge(slice.spent as Cost * SORTING);
+        if let Some(Listed::Unfinished) = listed {
+            return Some(PendingPage { meta, page, claim: Claim::Continue });
+        }
         let outcome = reply::reply_or_error(&mut c.output, meta.xid, *applied, |w| {
-            let parent = is_ready.and(view.readable(&page.path))?;
-            let cost = match name_indexes.get(parent.path()).filter(|index| index.is_whole()) {
-                Some(index) => {
-                    write_page(w, &view, &parent, &page, index.behind(&page.after), settings.frame_bytes_max)
-                }
-                None => {
-                    let mut names: Vec<&str> =
-                        view.tree.children(&parent).filter(|name| **name > *page.after).collect();
-                    names.sort_unstable();
-                    let sorting = parent.num_children() as Cost * SORTING;
-                    sorting + write_page(w, &view, &parent, &page, names.into_iter(), settings.frame_bytes_max)
-                }
-            };
-            budget.charge(cost);
+            let (parent, bytes_max) = (parent?, settings.frame_bytes_max);
+            if let Some(Listed::Ready(names)) = listed {
+                budget.charge(write_page(w, &view, &parent, &page, names.behind(page.after.as_bytes()), bytes_max));
+                return Ok(());
+            }
+            if matches!(listed, Some(Listed::NoRoom)) && parent.num_children() > settings.entries_at_once {
+                metrics.meet(Limit::ClientMemory);
+                return Err(ErrorCode::QuotaExceeded);
+            }
+            let mut names: Vec<&str> = view.tree.children(&parent).filter(|name| **name > *page.after).collect();
+            names.sort_unstable();
+            budget.charge(parent.num_children() as Cost * SORTING);
+            budget.charge(write_page(w, &view, &parent, &page, names.into_iter(), bytes_max));
             Ok(())
         });
         let bytes = c.output.len() - start;
         self.finish_request(conn, &meta, bytes, outcome.err(), now, out);
         None
-    }
-
-    /// Whether the page can be written now. Errors: the client's.
-    fn prepare_page(&mut self, conn: ConnId, pending: &PendingPage, now: Now) -> Result<bool, ErrorCode> {
-        let PendingPage { page, has_begun, .. } = pending;
-        let Shard { conns, tree, settings, budget, name_indexes, allowance, metrics, .. } = self;
-        let c = conns.get(conn).filter(|_| page.limit > 0).ok_or(ErrorCode::BadArguments)?;
-        let parent = View { tree, rules: &settings.auth, ids: &c.ids }.readable(&page.path)?;
-        let (at_once, bytes_max) = (settings.entries_at_once.div_ceil(4), allowance.memory_bytes / 2);
-        if parent.num_children() <= at_once {
-            return Ok(true);
-        }
-        if name_indexes.get(parent.path()).is_none() {
-            if *has_begun || parent.num_children() * NAME_BYTES > bytes_max {
-                metrics.meet(Limit::ClientMemory);
-                return Err(ErrorCode::QuotaExceeded);
-            }
-            // The cost of sharing the tree's slots with the listing.
-            budget.charge(tree.znode_count() as Cost / 8);
-        }
-        // Names are freed faster than they are added, or indexes that find no room would pile up.
-        if name_indexes.has_garbage() {
-            name_indexes.tidy(2 * at_once, now.mono);
-            budget.charge(2 * at_once as Cost * ENTRY);
-        }
-        budget.charge(name_indexes.build(tree, &parent, at_once, now.mono) as Cost * SORTING);
-        let is_whole = name_indexes.get(parent.path()).is_some_and(|index| index.is_whole());
-        while name_indexes.bytes() > bytes_max && name_indexes.drop_oldest(|_| true) {}
-        Ok(is_whole && name_indexes.get(parent.path()).is_some())
     }
 }
 
@@ -176,7 +141,7 @@ fn write_page<'a>(
     let (mut children, mut bytes, mut more) = (Vec::new(), FIXED_BYTES, false);
     for name in names {
         path.replace_range(start.., name);
-        let node = has_details.then(|| view.tree.get(&path).expect("the index follows the tree"));
+        let node = has_details.then(|| view.tree.get(&path).expect("the names follow the tree"));
         let child = node.map_or(Child { name, shown: None }, |node| Child::of(name, &node, view));
         bytes += child.bytes(page.details);
         more = children.len() == limit || bytes > bytes_max && !children.is_empty();

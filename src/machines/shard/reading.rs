@@ -2,17 +2,18 @@
 
 use std::collections::VecDeque;
 
+use ringkeeper_state::listings::{Claim, Listed, Listings, Slice};
 use ringkeeper_state::mail::metrics::Metrics;
-use ringkeeper_state::tree::{Children, ReadPoint, Seen};
+use ringkeeper_state::tree::{Children, ReadPoint, Seen, Znode};
 use ringkeeper_state::watch::{Mode, WatchTable};
-use ringkeeper_wire::base::{ConnId, ErrorCode, SessionId, Stat, path};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, SessionId, Stat, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, UNKNOWN_OPTIONS};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, reply};
 
 use super::allowance::AllowanceShare;
 use super::announced::{Announcements, FlagsRead};
-use super::budget::{self, Cost, ENTRY, WATCH};
+use super::budget::{self, Cost, ENTRY, SORTING, WATCH};
 use super::later_events::LaterEvents;
 use super::long_reply::Pieces;
 use super::pages::{Child, write_list};
@@ -52,8 +53,19 @@ pub enum Stage {
 enum OpenList {
     /// All names, straight into the reply, and then the parent's stat if the form has it.
     Names(Children, Option<Stat>),
+    /// The same, once the parent's sorted names are ready.
+    Sorted(Box<AwaitedNames>),
     Chosen(Box<ChosenChildren>),
     Subtree(Box<Subtree>),
+}
+
+#[derive(Debug)]
+struct AwaitedNames {
+    parent: Znode,
+    stat: Stat,
+    with_stat: bool,
+    children: Children,
+    claim: Claim,
 }
 
 /// A list with a filter, a limit, stats or data.
@@ -80,10 +92,18 @@ impl Progress {
         Progress { stage, ..Progress::default() }
     }
 
+    /// The present read cannot fail any more. Returns the place for its result.
+    fn succeed(&mut self) -> &mut Pieces {
+        if let Some(code) = self.code.take() {
+            reply::multi_header(&mut self.reply.writer(), code, 0);
+        }
+        &mut self.reply
+    }
+
     pub fn reply_bytes(&self) -> usize {
         self.reply.len()
             + match &self.list {
-                None | Some(OpenList::Names(..)) => 0,
+                None | Some(OpenList::Names(..) | OpenList::Sorted(_)) => 0,
                 Some(OpenList::Chosen(chosen)) => chosen.columns.iter().map(Pieces::len).sum(),
                 Some(OpenList::Subtree(subtree)) => subtree.paths.len() + subtree.parents.len() * size_of::<Children>(),
             }
@@ -106,6 +126,10 @@ pub struct Reading<'a> {
     pub watches: &'a mut WatchTable,
     pub allowance: &'a AllowanceShare,
     pub metrics: &'a mut Metrics,
+    /// `None` if the read finishes on an earlier tree.
+    pub listings: Option<&'a mut Listings>,
+    pub entries_at_once: usize,
+    pub now: Instant,
     pub cost: Cost,
     pub cost_max: Cost,
 }
@@ -183,14 +207,6 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// The present read cannot fail any more. Returns the place for its result.
-    fn succeed(&mut self) -> &mut Pieces {
-        if let Some(code) = self.progress.code.take() {
-            reply::multi_header(&mut self.progress.reply.writer(), code, 0);
-        }
-        &mut self.progress.reply
-    }
-
     fn arm(&mut self, is_wanted: bool, path: &str, mode: Mode) -> Result<(), ErrorCode> {
         // ZooKeeper ignores the flag in a multiRead (parity MU-05), but a client that has seen MULTI_WATCHES relies on it.
         let is_zookeepers = self.flags_read == FlagsRead::Never && !self.answers_as_keeper();
@@ -241,12 +257,12 @@ impl<'a> Reading<'a> {
         let is_awaited = !with_data && is_missing && path::is_valid(path);
         self.arm(watch && (seen.is_ok() || announced.is_some() || is_awaited), path, Mode::Data)?;
         if let Some((data, stat)) = announced {
-            let mut w = self.succeed().writer();
+            let mut w = self.progress.succeed().writer();
             with_data.then(|| w.buffer(Some(&data)));
             w.stat(&stat);
             return Ok(());
         }
-        let (seen, result) = (seen?, self.succeed());
+        let (seen, result) = (seen?, self.progress.succeed());
         let copied = if with_data { result.value(seen.znode) } else { 0 };
         result.writer().stat(&seen.stat);
         self.cost += budget::bytes(copied);
@@ -263,16 +279,22 @@ impl<'a> Reading<'a> {
             .collect();
         let parent = Stat { num_children: paths.len() as i32, ..Stat::default() };
         let more = children.len() < znodes.len();
-        write_list(&mut self.succeed().writer(), &children, &parent, (list.form, list.details), more);
+        write_list(&mut self.progress.succeed().writer(), &children, &parent, (list.form, list.details), more);
         Ok(())
     }
 
     fn open_list(&mut self, list: &List<'_>, parent: &Seen<'_>) -> Result<(), ErrorCode> {
-        let (children, parent) = (parent.children(), parent.stat);
+        let (znode, children, parent) = (parent.znode, parent.children(), parent.stat);
         self.progress.list = Some(if list.filter == Filter::All && list.form <= ListForm::ParentStat {
             self.arm(list.watch, &list.path, Mode::Child)?;
-            self.succeed().writer().i32(parent.num_children);
-            OpenList::Names(children, (list.form == ListForm::ParentStat).then_some(parent))
+            let with_stat = list.form == ListForm::ParentStat;
+            if self.listings.as_ref().is_some_and(|it| it.are_many(parent.num_children as usize)) {
+                let names =
+                    AwaitedNames { parent: znode.clone(), stat: parent, with_stat, children, claim: Claim::Spare };
+                OpenList::Sorted(Box::new(names))
+            } else {
+                self.begin_walk(children, parent, with_stat)
+            }
         } else {
             let list = List { path: list.path.to_string().into(), ..*list };
             OpenList::Chosen(Box::new(ChosenChildren { list, parent, children, count: 0, columns: Default::default() }))
@@ -280,11 +302,43 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
+    fn begin_walk(&mut self, children: Children, parent: Stat, with_stat: bool) -> OpenList {
+        self.progress.succeed().writer().i32(parent.num_children);
+        OpenList::Names(children, with_stat.then_some(parent))
+    }
+
+    /// The sorted names are those of the present tree. If they have changed since the read began, its children are walked.
+    fn continue_sorted(&mut self, list: &AwaitedNames) -> Option<OpenList> {
+        let (tree, mut slice) = (self.view.tree, Slice::of(self.entries_at_once));
+        let (Some(listings), Some(parent)) = (&mut self.listings, tree.current(&list.parent)) else {
+            return Some(self.begin_walk(list.children, list.stat, list.with_stat));
+        };
+        let listed = listings.get(tree, &parent, list.claim, &mut slice, self.now);
+        self.cost += ENTRY + slice.spent as Cost * SORTING;
+        match listed {
+            Listed::Ready(names) if parent.pzxid() == list.stat.pzxid => {
+                self.progress.child_count += names.count();
+                let result = self.progress.succeed();
+                self.cost += budget::bytes(result.names(names));
+                list.with_stat.then(|| result.writer().stat(&list.stat));
+                None
+            }
+            Listed::Unfinished => {
+                let names = AwaitedNames { parent: list.parent.clone(), claim: Claim::Continue, ..*list };
+                Some(OpenList::Sorted(Box::new(names)))
+            }
+            Listed::Ready(_) | Listed::Few | Listed::NoRoom => {
+                Some(self.begin_walk(list.children, list.stat, list.with_stat))
+            }
+        }
+    }
+
     /// Returns the list if the slice has ended before it.
     fn continue_list(&mut self, mut list: OpenList) -> Result<Option<OpenList>, ErrorCode> {
         while self.cost < self.cost_max {
             let copied = match &mut list {
                 OpenList::Names(children, parent) => self.next_name(children, parent.as_ref()),
+                OpenList::Sorted(names) => return Ok(self.continue_sorted(names)),
                 OpenList::Chosen(chosen) => self.next_chosen(chosen)?,
                 OpenList::Subtree(subtree) => self.next_below(subtree),
             };
@@ -330,7 +384,7 @@ impl<'a> Reading<'a> {
     fn finish_chosen(&mut self, chosen: &mut ChosenChildren, more: bool) -> Result<(), ErrorCode> {
         let ([names, stats, data], list) = (std::mem::take(&mut chosen.columns), &chosen.list);
         self.arm(list.watch, &list.path, Mode::Child)?;
-        let result = self.succeed();
+        let result = self.progress.succeed();
         vector(result, chosen.count, names);
         result.writer().stat(&chosen.parent);
         if list.form >= ListForm::Details {
@@ -345,7 +399,7 @@ impl<'a> Reading<'a> {
     fn next_below(&mut self, subtree: &mut Subtree) -> Option<usize> {
         let Subtree { parents, limit, count, paths } = subtree;
         let Some(children) = parents.front_mut().filter(|_| count < limit) else {
-            vector(self.succeed(), *count, std::mem::take(paths));
+            vector(self.progress.succeed(), *count, std::mem::take(paths));
             return None;
         };
         match self.point.next_child(self.view.tree, children) {

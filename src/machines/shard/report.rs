@@ -51,7 +51,7 @@ impl Shard {
             connection_drop_probability: self.bucket.drop_probability(),
             auth_failed: self.stats.auth_failed,
             watch_count: self.watches.watch_count() as u64,
-            client_memory_bytes: self.client_memory() as u64,
+            client_memory_bytes: (self.client_memory() + self.listings.memory()) as u64,
             client_turn_nanos_max: self.budget.turn_cost_max(),
             tree: (self.settings.shard == ShardId(0)).then(|| self.tree_report(kind)),
             metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.metrics.clone())),
@@ -108,7 +108,8 @@ impl Shard {
         ConnReport {
             peer: c.peer,
             is_secure: c.tls.on_secure_port,
-            interest_ops: if self.may_read(c) { READ } else { 0 } | if c.output.is_empty() { 0 } else { WRITE },
+            interest_ops: if self.may_read(c) { READ } else { 0 }
+                | if c.output.is_empty() && !c.is_lending() { 0 } else { WRITE },
             queued_count: c.queue.len() as u64,
             received_count: c.stats.received,
             sent_count: c.stats.sent,

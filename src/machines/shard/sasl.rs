@@ -140,7 +140,7 @@ impl Shard {
         out: &mut Effects,
     ) {
         let Some(c) = self.conns.get_mut(conn) else { return };
-        reply::framed(&mut c.output, |w| {
+        reply::framed(c.output_behind_reply(), |w| {
             w.i32(xid.0);
             w.i64(Zxid::ZERO.0);
             w.i32(error.map_or(0, ErrorCode::code));

@@ -15,6 +15,7 @@ use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
 use super::budget::{self, Cost, ENTRY};
 use super::conn::Replies;
+use super::lending::LENT_BYTES_MIN;
 use super::slices::{ListReply, PartialReply, Sliced};
 use super::watches::PendingWatches;
 use super::{Effects, Shard, mark_dirty};
@@ -77,6 +78,8 @@ enum Served {
     Now { bytes: usize, error: Option<ErrorCode> },
     /// The reply is being written in slices.
     InSlices,
+    /// The reply is left to `large_reads.rs`.
+    Large,
     /// The connection is gone.
     ConnGone,
 }
@@ -118,6 +121,7 @@ impl Shard {
                     self.defer(conn);
                 }
             }
+            Served::Large => request.iter().for_each(|request| self.serve_large(conn, meta, request, now, out)),
             Served::ConnGone => {}
         }
     }
@@ -133,7 +137,7 @@ impl Shard {
     /// Writes the reply, or begins to.
     fn answer(&mut self, conn: ConnId, meta: &RequestMeta, request: &Result<Request<'_>, Malformed>) -> Served {
         let zxid = self.applied;
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, .. } = self;
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, listings, .. } = self;
         let Some(c) = conns.get_mut(conn) else { return Served::ConnGone };
         if let Ok(Request::SetWatches(lists)) = request {
             c.sliced = Some(Box::new(Sliced::Watches(PendingWatches::new(*meta, lists))));
@@ -141,7 +145,7 @@ impl Shard {
         }
         let view = View { tree, rules: &settings.auth, ids: &c.ids };
         let start = c.output.len();
-        let mut sliced = None;
+        let (mut sliced, mut is_large) = (None, false);
         // A malformed request gets an error, and the connection lives on (parity X-14).
         let answer = |w: &mut Writer<'_>| match *request.as_ref().map_err(|_| ErrorCode::MarshallingError)? {
             Request::GetData { ref path, watch } => {
@@ -149,7 +153,10 @@ impl Shard {
                 if watch {
                     allowance.arm(watches, metrics, c.id, key(path), Mode::Data)?;
                 }
-                data_and_stat(w, &node);
+                is_large = node.znode().data_len() >= LENT_BYTES_MIN && c.may_lend;
+                if !is_large {
+                    data_and_stat(w, &node);
+                }
                 count_read(metrics, path.as_bytes(), node.data().map_or(0, <[u8]>::len));
                 Ok(())
             }
@@ -169,13 +176,12 @@ impl Shard {
             }
             Request::GetChildren { ref path, watch, with_stat } => {
                 let node = view.readable(path)?;
+                if listings.are_many(node.num_children()) || node.num_children() > settings.entries_at_once {
+                    is_large = true;
+                    return Ok(());
+                }
                 if watch {
                     allowance.arm(watches, metrics, c.id, key(path), Mode::Child)?;
-                }
-                if node.num_children() > settings.entries_at_once {
-                    let stat = with_stat.then(|| node.stat());
-                    sliced = Some((tree.list_children(&node), "".into(), stat, Some(path.as_ref().into())));
-                    return Ok(());
                 }
                 budget.charge(node.num_children() as Cost * ENTRY);
                 let bytes = children(w, tree, &node);
@@ -207,7 +213,7 @@ impl Shard {
                 let prefix = prefix.as_deref().unwrap_or_default().trim_matches(|c: char| c <= ' ');
                 let prefix = if prefix == "/" { "" } else { prefix };
                 budget.charge(tree.ephemeral_count_of(c.session) as Cost);
-                sliced = Some((tree.list_ephemerals(c.session), prefix.into(), None, None));
+                sliced = Some((tree.list_ephemerals(c.session), prefix.into()));
                 Ok(())
             }
             Request::WhoAmI => {
@@ -254,12 +260,16 @@ impl Shard {
             | Request::Sasl { .. } => Err(ErrorCode::MarshallingError),
         };
         let outcome = reply::reply_or_error(&mut c.output, meta.xid, zxid, answer);
-        if let Some((listing, prefix, stat, parent)) = sliced {
+        if is_large {
+            c.output.truncate(start);
+            return Served::Large;
+        }
+        if let Some((listing, prefix)) = sliced {
             c.output.truncate(start);
             // The cost of sharing the tree's slots with the listing.
             budget.charge(tree.znode_count() as Cost / 8);
             let written = PartialReply::default();
-            let list = ListReply { meta: *meta, zxid, listing, prefix, stat, parent, written };
+            let list = ListReply { meta: *meta, zxid, listing, prefix, stat: None, parent: None, written };
             c.sliced = Some(Box::new(Sliced::List(list)));
             return Served::InSlices;
         }
@@ -413,7 +423,7 @@ fn data_and_stat(w: &mut Writer<'_>, node: &Node<'_>) {
 
 /// Writes the names of the children; returns the sum of their lengths.
 #[inline]
-fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
+pub(super) fn children(w: &mut Writer<'_>, tree: &Tree, node: &Node<'_>) -> usize {
     let count = node.num_children();
     w.i32(count as i32);
     if count == 0 {

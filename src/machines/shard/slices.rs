@@ -9,6 +9,7 @@ use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid, limits};
 use ringkeeper_wire::codec::{Writer, reply};
 
 use super::budget::{self, Cost, ENTRY};
+use super::large_reads::ChildrenRequest;
 use super::long_reply::LongReply;
 use super::pages::PendingPage;
 use super::serve::{RequestMeta, count_read};
@@ -23,6 +24,7 @@ const NAMES_AT_ONCE: usize = 16;
 /// A request that takes several turns. The connection's next requests wait for it.
 #[derive(Debug)]
 pub(super) enum Sliced {
+    Children(ChildrenRequest<'static>),
     List(ListReply),
     Watches(PendingWatches),
     Page(PendingPage),
@@ -63,7 +65,7 @@ impl Sliced {
             Sliced::List(list) => Some(&mut list.written.events),
             Sliced::Read(read) => Some(&mut read.progress.events.fired),
             Sliced::Reply(reply) => Some(&mut reply.events),
-            Sliced::Watches(_) | Sliced::Page(_) => None,
+            Sliced::Children(_) | Sliced::Watches(_) | Sliced::Page(_) => None,
         }
     }
 
@@ -73,6 +75,7 @@ impl Sliced {
         match self {
             Sliced::List(list) => list.written.reply.capacity() + list.written.events.capacity(),
             Sliced::Watches(watches) => watches.memory(),
+            Sliced::Children(request) => request.path.len(),
             Sliced::Page(page) => page.memory(),
             Sliced::Read(read) => read.memory(),
             Sliced::Reply(reply) => reply.memory(),
@@ -87,6 +90,7 @@ impl Shard {
     pub(super) fn serve_slice(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(sliced) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()) else { return };
         let rest = match *sliced {
+            Sliced::Children(request) => self.children_slice(conn, request, now, out),
             Sliced::List(list) => self.list_slice(conn, list, now, out),
             Sliced::Watches(watches) => self.watch_slice(conn, watches, now, out).map(Sliced::Watches),
             Sliced::Page(page) => self.page_slice(conn, page, now, out).map(Sliced::Page),
@@ -94,6 +98,14 @@ impl Shard {
             Sliced::Reply(reply) => self.reply_slice(conn, reply, out),
         };
         self.keep_sliced(conn, rest);
+    }
+
+    /// `rest`: what the first slice of a request has left.
+    pub(super) fn continue_later(&mut self, conn: ConnId, rest: Option<Sliced>) {
+        if rest.is_some() {
+            self.keep_sliced(conn, rest);
+            self.defer(conn);
+        }
     }
 
     pub(super) fn keep_sliced(&mut self, conn: ConnId, rest: Option<Sliced>) {
@@ -149,7 +161,7 @@ impl Shard {
         // In one piece it would look like the output of a client that never reads.
         if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
             self.count_reply(conn, &meta, bytes, None, now, out);
-            return self.reply_slice(conn, LongReply { rest: reply.into(), events }, out);
+            return self.begin_reply(conn, LongReply { rest: reply.into(), events }, out);
         }
         if c.output.is_empty() {
             c.output = reply;

@@ -7,6 +7,7 @@ mod bursts;
 mod extensions;
 mod fuzz;
 mod leases;
+mod lending;
 mod limits;
 mod long_reads;
 mod read_only;

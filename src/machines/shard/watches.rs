@@ -187,7 +187,7 @@ impl Shard {
                 continue;
             }
             // Events of changes after the list began come behind the list.
-            let output = c.sliced.as_mut().and_then(|sliced| sliced.events()).unwrap_or(&mut c.output);
+            let output = c.output_behind_reply();
             let room = output.capacity();
             output.extend_from_slice(&self.event_scratch);
             let (has_grown, is_full) = (output.capacity() > room, output.len() > limits::CONN_OUTPUT_MAX_BYTES);

@@ -7,9 +7,8 @@ use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::tree::{Change, ReadPoint, Tree, acl};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, announced};
-use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::reply::{self, EventKind};
+use ringkeeper_wire::codec::reply::EventKind;
 use ringkeeper_wire::codec::request::{Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader};
 
@@ -145,10 +144,8 @@ impl Shard {
     }
 
     fn begin_read(&mut self, conn: ConnId, read: PendingRead, source: Source<'_>, now: Now, out: &mut Effects) {
-        if let Some(rest) = self.advance_read(conn, read, source, now, out) {
-            self.keep_sliced(conn, Some(rest));
-            self.defer(conn);
-        }
+        let rest = self.advance_read(conn, read, source, now, out);
+        self.continue_later(conn, rest);
     }
 
     pub(super) fn read_slice(
@@ -171,7 +168,7 @@ impl Shard {
         out: &mut Effects,
     ) -> Option<Sliced> {
         let announcements = self.announcements();
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, retired_trees, .. } = self;
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, retired_trees, listings, .. } = self;
         let tree = read.retired.map_or(&*tree, |at| &retired_trees[at]);
         let c = conns.get(conn)?;
         let flags_read = c.extras.flags_read();
@@ -185,6 +182,9 @@ impl Shard {
             watches,
             allowance,
             metrics,
+            listings: read.retired.is_none().then_some(listings),
+            entries_at_once: settings.entries_at_once,
+            now: now.mono,
             cost: 0,
             cost_max: (settings.entries_at_once as Cost).saturating_mul(ENTRY),
         };
@@ -226,12 +226,9 @@ impl Shard {
         self.pending_reads.remove(&conn);
         let PendingRead { meta, zxid, progress, .. } = read;
         let rest = if outcome.is_ok() { progress.reply } else { Pieces::default() };
-        let (output, bytes) = (&mut self.conns.get_mut(conn)?.output, reply::HEAD_BYTES + rest.len());
-        let start = output.len();
-        reply::reply(output, meta.xid, zxid, outcome.err(), |_| {});
-        output[start..][..LENGTH_BYTES].copy_from_slice(&((bytes - LENGTH_BYTES) as i32).to_be_bytes());
+        let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, zxid, outcome.err());
         self.count_reply(conn, &meta, bytes, outcome.err(), now, out);
-        self.reply_slice(conn, LongReply { rest, events: progress.events.into_bytes() }, out)
+        self.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes() }, out)
     }
 }
 
@@ -339,6 +336,7 @@ impl Shard {
 
     /// Goes on with an equal tree. Pending reads know the slots of the old one, and finish there.
     pub(super) fn swap_tree(&mut self, tree: Tree) {
+        self.listings.on_tree_replaced(true);
         self.retired_trees.push(std::mem::replace(&mut self.tree, tree));
         for conn in &self.pending_reads {
             if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {

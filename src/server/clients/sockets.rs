@@ -6,9 +6,10 @@
 //! only its own buffer. It is served again when the kernel reports room.
 //!
 //! For a TLS client, `tls.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with
-//! later ones.
+//! later ones. `lent.rs` sends long replies without a copy.
 
 mod held;
+mod lent;
 mod tls;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -161,6 +162,8 @@ impl ClientSockets {
         assert!(self.conns[slot].replace(conn).is_none(), "slot {slot} still has a socket");
         if tls_mode == TlsMode::Tls {
             machine.on_secure(id, SecureNews::Arrived, now, out);
+        } else if tls_mode == TlsMode::Plain {
+            machine.allow_lending(id);
         }
         if let Err(error) = registered {
             tracing::warn!(code = "RK4002", %peer, %error, "cannot watch a new connection; closing it");
@@ -252,14 +255,16 @@ impl ClientSockets {
 
     /// Carries out all effects in `out` except the mail.
     pub fn flush(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+        let fresh = out.dirty.len();
         for id in self.unsent.drain(..) {
             if let Some(conn) = get(&mut self.conns, id) {
                 conn.unsent = false;
                 out.dirty.push(id);
             }
         }
+        out.dirty.rotate_left(fresh); // Those that have waited come first.
         self.release_held(&mut out.dirty, now.mono);
-        let mut sent = 0;
+        let (mut sent, mut lent) = (0, 0);
         // A flush may cause new output, when a paused connection is served again. The loop ends, because every round
         // sends the output of the one before, or leaves it for later.
         while !(out.dirty.is_empty() && out.close.is_empty() && out.resume.is_empty()) {
@@ -274,10 +279,19 @@ impl ClientSockets {
                 machine.on_hangup(conn, out);
             }
             self.hold(&mut work.dirty, machine, now.mono);
-            for id in work.dirty.drain(..) {
-                sent += self.prepare_send(id, sent < limits::TURN_SENT_BYTES, machine);
-            }
+            work.dirty.retain(|&id| {
+                let has_time = sent < limits::TURN_SENT_BYTES;
+                let is_lent = machine.is_lending(id);
+                sent += if is_lent { 0 } else { self.prepare_send(id, has_time, machine) };
+                is_lent
+            });
             self.send(engine, machine, now, out);
+            for id in work.dirty.drain(..) {
+                match self.send_lent(id, lent < lent::TURN_BYTES, machine, now, out) {
+                    Sent::Bytes(count) => lent += count,
+                    Sent::Failed => self.hang_up(id, engine, machine, out),
+                }
+            }
             for id in work.resume.drain(..) {
                 if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
                     self.enqueue(id);

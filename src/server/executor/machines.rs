@@ -1,6 +1,7 @@
 //! The two state machines as the driver sees them: traits, so that it can be tested without them, and the queue of the
 //! control thread's calls to them.
 
+use std::io::IoSlice;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -32,6 +33,18 @@ pub trait ShardMachine: Send + 'static {
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects);
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
+    #[doc(hidden)]
+    fn allow_lending(&mut self, _conn: ConnId) {}
+    #[doc(hidden)]
+    fn is_lending(&self, _conn: ConnId) -> bool {
+        false
+    }
+    #[doc(hidden)]
+    fn lent(&self, _conn: ConnId, _sent: usize) -> Vec<IoSlice<'_>> {
+        Vec::new()
+    }
+    #[doc(hidden)]
+    fn on_lent_sent(&mut self, _conn: ConnId, _count: usize) {}
     #[doc(hidden)]
     fn reads_long_answer(&self, _conn: ConnId) -> bool {
         false
@@ -139,6 +152,18 @@ impl ShardMachine for shard::Shard {
     }
     fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
         self.output(conn)
+    }
+    fn allow_lending(&mut self, conn: ConnId) {
+        self.allow_lending(conn);
+    }
+    fn is_lending(&self, conn: ConnId) -> bool {
+        self.is_lending(conn)
+    }
+    fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
+        self.lent(conn, sent)
+    }
+    fn on_lent_sent(&mut self, conn: ConnId, count: usize) {
+        self.on_lent_sent(conn, count);
     }
     fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut shard::Effects) {
         self.on_flushed(conn, now, out);

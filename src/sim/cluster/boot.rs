@@ -1,6 +1,7 @@
 //! Starts and stops members.
 
 use ringkeeper_machines::replica::EmptyDisk;
+use ringkeeper_machines::shard::Pool;
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
@@ -45,10 +46,13 @@ impl<M: Machine> Cluster<M> {
             _ => self.members[member].file_faults.unseen = None,
         }
         self.check_boot(member, zxid, booted.machine.tree())?;
+        let pool = Pool::default();
         let shards: Vec<Shard> = (0..self.plan.shard_count)
             .map(|shard| {
                 let tree = booted.machine.tree().replicate();
                 Shard::new(self.plan.shard_settings(shard), tree, Zxid(zxid.max(0)), now.mono)
+                    .in_pool(&pool)
+                    .sorting_from(3)
             })
             .collect();
         let world = self.now;

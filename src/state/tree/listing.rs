@@ -1,13 +1,14 @@
 //! The names of many znodes at one moment, to be read in slices: a znode may have millions of children, and a session
 //! as many ephemerals.
 
+use std::hint::black_box;
 use std::vec;
 
 use ringkeeper_wire::base::SessionId;
 
 use super::slab::{FrozenSlots, NIL};
 use super::store::{Node, Tree, name_start};
-use super::znode::text;
+use super::znode::{Znode, text};
 
 /// The slots at that moment. Those that have not changed since are shared with the tree.
 pub struct Listing {
@@ -31,6 +32,13 @@ impl Tree {
         Listing { slots: self.slab.freeze(), places, start: name_start(node.znode()) }
     }
 
+    /// The names of all the znode's children at once.
+    pub(crate) fn child_names<'a>(&'a self, node: &Node<'a>) -> Vec<&'a [u8]> {
+        let mut children = Vec::with_capacity(node.num_children());
+        children.extend(self.child_nodes(node).map(|child| child.znode()));
+        names_of(&children, name_start(node.znode())).collect()
+    }
+
     /// The paths of the session's ephemerals, in no order to rely on. Takes some nanoseconds for each.
     pub fn list_ephemerals(&self, session: SessionId) -> Listing {
         let places: Vec<u32> = self.ephemerals.get(&session).into_iter().flatten().copied().collect();
@@ -38,20 +46,44 @@ impl Tree {
     }
 }
 
+/// Reads the znodes in short loops of their own, in which the processor waits for many of them at once.
+fn names_of<'a>(nodes: &[&'a Znode], start: usize) -> impl Iterator<Item = &'a [u8]> {
+    nodes.iter().for_each(|node| _ = black_box(node.czxid()));
+    nodes.iter().for_each(|node| _ = black_box(node.path_bytes().last().copied()));
+    nodes.iter().map(move |node| &node.path_bytes()[start..])
+}
+
+impl Places {
+    fn next<'a>(&mut self, slots: &'a FrozenSlots) -> Option<&'a Znode> {
+        let place = match self {
+            Places::Threaded(NIL) => return None,
+            Places::Threaded(next) => std::mem::replace(next, slots.at(*next).next),
+            Places::Each(places) => places.next()?,
+        };
+        Some(slots.at(place).znode())
+    }
+}
+
 impl Listing {
+    /// The next names: at most `max`, and few beyond `bytes_max`.
+    pub(crate) fn next_names(&mut self, max: usize, bytes_max: usize) -> Vec<&[u8]> {
+        const TOGETHER: usize = 32;
+        let (mut names, mut nodes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        loop {
+            nodes.clear();
+            nodes.extend(std::iter::from_fn(|| self.places.next(&self.slots)).take(TOGETHER.min(max - names.len())));
+            names.extend(names_of(&nodes, self.start).inspect(|name| bytes += name.len()));
+            if nodes.is_empty() || bytes >= bytes_max {
+                return names;
+            }
+        }
+    }
+
     /// Gives the next names to `sink`, at most `max`. Returns whether there may be more.
     pub fn next(&mut self, max: usize, mut sink: impl FnMut(&str)) -> bool {
         for _ in 0..max {
-            let place = match &mut self.places {
-                Places::Threaded(next) => Some(*next).filter(|next| *next != NIL),
-                Places::Each(places) => places.next(),
-            };
-            let Some(place) = place else { return false };
-            let slot = self.slots.at(place);
-            sink(text(&slot.znode().path_bytes()[self.start..]));
-            if let Places::Threaded(next) = &mut self.places {
-                *next = slot.next;
-            }
+            let Some(node) = self.places.next(&self.slots) else { return false };
+            sink(text(&node.path_bytes()[self.start..]));
         }
         true
     }

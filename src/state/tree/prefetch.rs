@@ -137,6 +137,12 @@ impl Tree {
         }));
     }
 
+    /// Fetches [`PREFETCHED`] siblings. `first` may be any slot that has been in use.
+    pub(super) fn prefetch_siblings(&self, first: u32) {
+        let next = |slot: &u32| Some(self.slab.at(*slot).next).filter(|next| *next != NIL);
+        self.prefetch_slots(std::iter::successors(Some(first), next));
+    }
+
     /// For at most [`PREFETCHED`] slots.
     #[inline]
     fn prefetch_slots(&self, slots: impl Iterator<Item = u32>) {

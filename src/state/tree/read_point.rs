@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::base::{Acl, AclList, Stat, path};
 
 use super::change::Change;
+use super::prefetch::PREFETCHED;
 use super::slab::NIL;
 use super::store::{Tree, name_start};
 use super::znode::Znode;
@@ -42,11 +43,13 @@ pub struct Seen<'a> {
 pub struct Children {
     next: u32,
     name_start: usize,
+    /// So many children are read before the next ones are prefetched.
+    prefetched: u32,
 }
 
 impl Seen<'_> {
     pub fn children(&self) -> Children {
-        Children { next: self.first_child, name_start: name_start(self.znode) }
+        Children { next: self.first_child, name_start: name_start(self.znode), prefetched: 2 }
     }
 }
 
@@ -105,6 +108,11 @@ impl ReadPoint {
     #[inline]
     pub fn next_name<'a>(&'a self, tree: &'a Tree, children: &mut Children) -> Option<&'a [u8]> {
         let slot = Some(children.next).filter(|slot| *slot != NIL)?;
+        if children.prefetched == 0 {
+            tree.prefetch_siblings(slot);
+            children.prefetched = PREFETCHED as u32;
+        }
+        children.prefetched -= 1;
         let (znode, next) = match self.saved.get(&slot) {
             Some(saved) => (&saved.znode, saved.next),
             None => (tree.slab.at(slot).znode(), tree.slab.at(slot).next),

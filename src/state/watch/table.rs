@@ -15,6 +15,7 @@
 use hashbrown::HashTable;
 use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
 use ringkeeper_wire::codec::reply::EventKind;
+use smallvec::SmallVec;
 
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
@@ -76,7 +77,8 @@ struct Edge {
 #[derive(Debug, Default)]
 struct PathEntry {
     path: Box<str>,
-    edges: Vec<u32>,
+    /// The first one is not in the index of edges: most paths have no other.
+    edges: SmallVec<[u32; 2]>,
 }
 
 #[derive(Debug, Default)]
@@ -241,14 +243,23 @@ impl WatchTable {
     }
 
     /// Removes up to `count` edges of closed connections.
+    #[inline]
     pub fn sweep(&mut self, count: usize) {
+        if !self.forgotten.is_empty() {
+            self.remove_forgotten(count.min(self.forgotten.len()));
+        }
+    }
+
+    fn remove_forgotten(&mut self, count: usize) {
+        let mut unwatched = Vec::with_capacity(count);
         for _ in 0..count {
-            let Some(edge) = self.forgotten.pop() else { return };
+            let edge = self.forgotten.pop().expect("counted by the caller");
             let Edge { path, watcher, at_path, .. } = self.edges[edge as usize];
             self.forgotten_bytes -= EDGE_BYTES + path_bytes(&self.paths[path as usize].path);
-            self.leave_path(edge, path, watcher, at_path);
-            self.free_edges.push(edge);
+            unwatched.extend(self.leave_path(edge, path, watcher, at_path).map(|hash| (hash, path)));
         }
+        // In a loop of its own the processor waits for many places of the index at once.
+        unwatched.into_iter().for_each(|(hash, path)| self.path_index.remove(hash, path));
     }
 
     /// How many edges wait for [`WatchTable::sweep`].
@@ -362,14 +373,18 @@ impl WatchTable {
 
     fn find_edge(&self, path: u32, watcher: Watcher) -> Option<u32> {
         let is_it = |at: &u32| (self.edges[*at as usize].path, self.edges[*at as usize].watcher) == (path, watcher);
-        self.edge_index.find(self.hash.of(&(path, watcher)), |at| is_it(at) && self.is_live(*at))
+        match self.paths[path as usize].edges[..] {
+            [first, ..] if is_it(&first) && self.is_live(first) => Some(first),
+            [] | [_] => None,
+            _ => self.edge_index.find(self.hash.of(&(path, watcher)), |at| is_it(at) && self.is_live(*at)),
+        }
     }
 
     fn path_entry(&mut self, path: &str) -> u32 {
         if let Some(at) = self.find_path(path) {
             return at;
         }
-        let entry = PathEntry { path: path.into(), edges: Vec::new() };
+        let entry = PathEntry { path: path.into(), edges: SmallVec::new() };
         let at = match self.free_paths.pop() {
             Some(at) => {
                 self.paths[at as usize] = entry;
@@ -409,7 +424,9 @@ impl WatchTable {
         self.paths[path as usize].edges.push(at);
         self.watchers[watcher as usize].edges.push(at);
         let hash = |at: &u32| self.hash.of(&(self.edges[*at as usize].path, self.edges[*at as usize].watcher));
-        self.edge_index.insert(at, hash);
+        if at_path > 0 {
+            self.edge_index.insert(at, hash);
+        }
         self.watchers[watcher as usize].bytes += EDGE_BYTES + path_bytes(&self.paths[path as usize].path);
         self.bytes += EDGE_BYTES;
         at
@@ -473,24 +490,35 @@ impl WatchTable {
         if of_watcher.is_empty() {
             *of_watcher = Vec::new();
         }
-        self.leave_path(edge, path, watcher, at_path);
-        self.free_edges.push(edge);
+        if let Some(hash) = self.leave_path(edge, path, watcher, at_path) {
+            self.path_index.remove(hash, path);
+        }
     }
 
-    fn leave_path(&mut self, edge: u32, path: u32, watcher: Watcher, at_path: u32) {
-        self.edge_index.remove(self.hash.of(&(path, watcher)), edge);
+    /// Frees the edge. If that was the path's last, returns the hash under which the caller must take the path out of
+    /// its index.
+    #[inline]
+    fn leave_path(&mut self, edge: u32, path: u32, watcher: Watcher, at_path: u32) -> Option<u64> {
+        self.free_edges.push(edge);
         self.bytes -= EDGE_BYTES;
         let entry = &mut self.paths[path as usize];
         entry.edges.swap_remove(at_path as usize);
-        if let Some(moved) = entry.edges.get(at_path as usize) {
-            self.edges[*moved as usize].at_path = at_path;
+        if at_path > 0 {
+            self.edge_index.remove(self.hash.of(&(path, watcher)), edge);
         }
-        if entry.edges.is_empty() {
-            let gone = std::mem::take(&mut self.paths[path as usize]);
-            self.path_index.remove(self.hash.of_bytes(gone.path.as_bytes()), path);
-            self.bytes -= path_bytes(&gone.path);
-            self.free_paths.push(path);
+        if let Some(&moved) = entry.edges.get(at_path as usize) {
+            self.edges[moved as usize].at_path = at_path;
+            if at_path == 0 {
+                self.edge_index.remove(self.hash.of(&(path, self.edges[moved as usize].watcher)), moved);
+            }
         }
+        if !entry.edges.is_empty() {
+            return None;
+        }
+        let gone = std::mem::take(entry);
+        self.bytes -= path_bytes(&gone.path);
+        self.free_paths.push(path);
+        Some(self.hash.of_bytes(gone.path.as_bytes()))
     }
 }
 

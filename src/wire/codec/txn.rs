@@ -210,12 +210,13 @@ impl Txn<'_> {
             }
             Txn::Multi(ops) => {
                 w.i32(ops.len() as i32);
-                let mut body = Vec::new();
                 for op in ops {
-                    body.clear();
-                    op.encode_body(&mut Writer(&mut body));
                     w.i32(op.type_code());
-                    w.buffer(Some(&body));
+                    w.i32(0);
+                    let start = w.0.len();
+                    op.encode_body(w);
+                    let length = (w.0.len() - start) as i32;
+                    w.0[start - 4..start].copy_from_slice(&length.to_be_bytes());
                 }
             }
             Txn::CreateSession { timeout_ms } => w.i32(*timeout_ms),

@@ -47,11 +47,7 @@ impl Core {
                 continue;
             };
             let live_ms = before.live_timeout_ms(session).unwrap_or(opened_ms);
-            match self.sessions.touch(
-                session,
-                self.expiry_clock.now(),
-                live_ms,
-            ) {
+            match self.sessions.touch(session, self.expiry_clock.now(), live_ms) {
                 true => self.sessions.set_owner(session, Some(Owner::Conn(origin))),
                 false => unlogged.push(CutSession { session, origin, opened_ms, live_ms }),
             }

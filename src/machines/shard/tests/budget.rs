@@ -19,7 +19,7 @@ fn ephemerals(xid: i32) -> Vec<u8> {
 fn with_children() -> Rig {
     let mut rig = Rig::new();
     rig.commit(&create("/a", b""));
-    (0..100).for_each(|number| rig.commit(&create(&format!("/a/{number}"), b"")));
+    (0..100).for_each(|number| rig.commit(&create(&format!("/a/{number:0104}"), b"")));
     rig
 }
 

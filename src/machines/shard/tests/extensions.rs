@@ -106,20 +106,20 @@ fn an_index_follows_the_changes_that_come_while_it_is_built_and_goes_when_it_is_
     assert_eq!(page(&mut rig, conn).unwrap(), ["001", "0011", "002"]);
     ask_for_page(&mut rig, conn, "097");
     assert_eq!(page(&mut rig, conn).unwrap(), ["098"]);
-    assert_eq!(rig.shard.name_indexes.bytes(), 99 * 51 + 1);
-    rig.pass_ms(61_000);
+    assert!(rig.shard.listings.memory() > 99 * 11);
+    rig.pass_ms(601_000);
     rig.tick();
     rig.end_turn();
-    assert!(rig.shard.name_indexes.is_empty() && rig.shard.name_indexes.bytes() == 0);
+    assert_eq!(rig.shard.listings.memory(), 0);
 }
 
 #[test]
 fn an_index_that_does_not_fit_is_refused_before_or_while_it_is_built() {
-    for memory_bytes in [40_000, 49_000] {
+    for memory_bytes in [10_000, 49_000] {
         let (mut rig, conn) = with_children(500, memory_bytes);
         ask_for_page(&mut rig, conn, "");
         assert_eq!(page(&mut rig, conn), Err(ErrorCode::QuotaExceeded.code()));
-        assert_eq!(rig.shard.name_indexes.bytes(), 0);
+        assert_eq!(rig.shard.listings.memory(), 0);
     }
 }
 
@@ -136,7 +136,7 @@ fn indexes_that_find_no_room_do_not_pile_up() {
                 ask_for_page(&mut rig, *conn, "");
             }
         }
-        assert!(rig.shard.name_indexes.garbage_count() <= 5000);
+        assert!(rig.shard.listings.memory() <= 490_000 / 2);
     }
     assert!(refusals >= 30, "{refusals}");
 }

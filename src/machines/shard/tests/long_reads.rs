@@ -75,10 +75,12 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
         (506, &[1, 0, 1, 1]),
         (507, &[0, 0, 0, 4]),
     ];
-    for seed in 0..2000 {
+    for seed in 0..3000 {
+        let has_sorted_names = seed >= 2000;
         let [at_once, sliced] = [4096, 1].map(|entries| {
             let mut rig = Rig::with(|it| (it.entries_at_once, it.visit_nanos) = (entries, 200 * entries as u64));
             let (conn, rng) = (rig.connect(), &mut SplitMix64(seed));
+            has_sorted_names.then(|| rig.shard.listings.children_min = 2);
             (0..30).for_each(|_| change(&mut rig, rng));
             rig.send(conn, &[exists(1, PATHS[2], true), children(2, PATHS[0], true)].concat());
             rig.output(conn);
@@ -96,7 +98,10 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
                 change(&mut rig, rng);
                 (0..=seed % 4).for_each(|_| rig.shard.on_turn_end(rig.now, &mut rig.out));
             }
-            (frames(&read_all(&mut rig, conn)), rig.shard.watches.watch_count())
+            let mut frames = frames(&read_all(&mut rig, conn));
+            // The names of a parent that has changed meanwhile come in another order.
+            has_sorted_names.then(|| frames[0].body.sort_unstable());
+            (frames, rig.shard.watches.watch_count())
         });
         assert!(at_once == sliced, "seed {seed}");
     }

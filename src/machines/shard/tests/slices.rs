@@ -49,6 +49,21 @@ fn a_long_list_is_of_one_moment_and_what_happened_since_is_told_behind_it() {
 }
 
 #[test]
+fn a_list_that_waits_for_its_names_takes_effect_when_they_are_ready() {
+    let mut rig = with_children();
+    rig.shard.listings.children_min = 2;
+    let conn = rig.connect();
+    rig.shard.on_bytes(conn, &[children(1, "/a", true), ping()].concat(), rig.now, &mut rig.out);
+    assert!(rig.output(conn).is_empty());
+    rig.commit(&delete("/a/9"));
+    let replies = frames(&rig.output(conn));
+    assert_eq!((replies.len(), replies[0].zxid, replies[1].xid), (2, rig.zxid.0, -2));
+    assert_eq!(names(&replies[0].body), (0..9).map(|number| number.to_string()).collect::<Vec<_>>());
+    rig.commit(&delete("/a/8"));
+    assert_eq!(frames(&rig.output(conn))[0].event(), (4, "/a".to_owned()));
+}
+
+#[test]
 fn a_sliced_list_of_ephemerals_has_only_the_requested_prefix() {
     let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
     let conn = rig.connect();

@@ -190,6 +190,7 @@ impl ClientSockets {
         if secure.session.is_none() && secure.unread.is_empty() {
             if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
+                machine.allow_lending(id);
                 machine.on_bytes(id, bytes, now, out);
                 return StreamState::Open;
             }

@@ -408,7 +408,10 @@ impl Forwarding {
             }));
         }
         all.sort_by_key(|(place, _)| *place);
-        all.into_iter().map(|(_, request)| request).chain(held.into_values().flatten().map(Unanswered::Handshake)).collect()
+        all.into_iter()
+            .map(|(_, request)| request)
+            .chain(held.into_values().flatten().map(Unanswered::Handshake))
+            .collect()
     }
 }
 

@@ -1,0 +1,173 @@
+//! getChildren of many children, which is answered from the parent's sorted names, and getData of a long value.
+
+use std::borrow::Cow;
+
+use ringkeeper_state::listings::{Claim, Listed, Slice};
+use ringkeeper_state::tree::Node;
+use ringkeeper_state::watch::Mode;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply;
+use ringkeeper_wire::codec::request::Request;
+
+use super::budget::{self, Cost, ENTRY, SORTING};
+use super::lending::LENT_BYTES_MIN;
+use super::long_reply::{LongReply, Pieces};
+use super::serve::{RequestMeta, View, children, count_read, key};
+use super::slices::{ListReply, PartialReply, Sliced};
+use super::{Effects, Shard};
+
+/// A getChildren. It takes effect when the names are ready, and sets its watch then.
+#[derive(Debug)]
+pub(super) struct ChildrenRequest<'a> {
+    meta: RequestMeta,
+    pub path: Cow<'a, str>,
+    watch: bool,
+    claim: Claim,
+}
+
+enum Outcome {
+    /// The reply is in the output.
+    Written,
+    Long(Pieces),
+    Later(Sliced),
+}
+
+impl Shard {
+    /// For the simulator, whose parents have few children.
+    #[doc(hidden)]
+    pub fn sorting_from(mut self, children_min: usize) -> Shard {
+        self.listings.children_min = children_min;
+        self
+    }
+
+    /// As [`Shard::cost`], for the reply to a getChildren.
+    pub(super) fn listing_cost(&self, parent: &Node<'_>) -> Cost {
+        let count = parent.num_children();
+        match self.listings.are_many(count) {
+            true => self.listings.wire_bytes(parent).map_or(count as Cost * SORTING, budget::bytes),
+            false => count as Cost * ENTRY,
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn serve_large(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        request: &Request<'_>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let rest = match request {
+            Request::GetData { path, .. } => self.lend_value(conn, meta, path, now, out),
+            Request::GetChildren { path, watch, .. } => {
+                let request =
+                    ChildrenRequest { meta: *meta, path: Cow::Borrowed(path), watch: *watch, claim: Claim::Spare };
+                self.children_slice(conn, request, now, out)
+            }
+            _ => unreachable!("no other request is called large"),
+        };
+        self.continue_later(conn, rest);
+    }
+
+    /// Answers, or works on the names. Returns what is left to do.
+    pub(super) fn children_slice(
+        &mut self,
+        conn: ConnId,
+        request: ChildrenRequest<'_>,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Sliced> {
+        let (meta, start) = (request.meta, self.conns.get(conn)?.output.len());
+        let error = match self.list_children(conn, request, now) {
+            Ok(Outcome::Later(rest)) => return Some(rest),
+            Ok(Outcome::Long(rest)) => return self.answer_in_pieces(conn, &meta, rest, now, out),
+            Ok(Outcome::Written) => None,
+            Err(error) => Some(error),
+        };
+        let output = &mut self.conns.get_mut(conn)?.output;
+        if error.is_some() {
+            reply::reply(output, meta.xid, self.applied, error, |_| {});
+        }
+        let bytes = output.len() - start;
+        self.finish_request(conn, &meta, bytes, error, now, out);
+        None
+    }
+
+    fn list_children(&mut self, conn: ConnId, request: ChildrenRequest<'_>, now: Now) -> Result<Outcome, ErrorCode> {
+        let ChildrenRequest { meta, path, watch, claim } = request;
+        let Shard { conns, tree, watches, settings, metrics, budget, allowance, listings, applied, .. } = self;
+        let c = conns.get_mut(conn).expect("the caller has found it");
+        let parent = View { tree, rules: &settings.auth, ids: &c.ids }.readable(&path)?;
+        let mut slice = Slice::of(settings.entries_at_once);
+        let listed = listings.get(tree, &parent, claim, &mut slice, now.mono);
+        budget.charge(slice.spent as Cost * SORTING);
+        if let Listed::Unfinished = listed {
+            let request = ChildrenRequest { meta, path: path.into_owned().into(), watch, claim: Claim::Continue };
+            return Ok(Outcome::Later(Sliced::Children(request)));
+        }
+        if watch {
+            allowance.arm(watches, metrics, conn, key(&path), Mode::Child)?;
+        }
+        let stat = (meta.op == OpCode::GetChildren2).then(|| parent.stat());
+        let Listed::Ready(names) = listed else {
+            if parent.num_children() > settings.entries_at_once {
+                // The cost of sharing the tree's slots with the listing.
+                budget.charge(tree.znode_count() as Cost / 8);
+                let (listing, parent, written) =
+                    (tree.list_children(&parent), Some(path.into()), PartialReply::default());
+                let list = ListReply { meta, zxid: *applied, listing, prefix: "".into(), stat, parent, written };
+                return Ok(Outcome::Later(Sliced::List(list)));
+            }
+            budget.charge(parent.num_children() as Cost * ENTRY);
+            reply::reply(&mut c.output, meta.xid, *applied, None, |w| {
+                count_read(metrics, path.as_bytes(), children(w, tree, &parent));
+                stat.iter().for_each(|stat| w.stat(stat));
+            });
+            return Ok(Outcome::Written);
+        };
+        count_read(metrics, path.as_bytes(), names.wire_bytes() - names.count() * LENGTH_BYTES);
+        if names.wire_bytes() < LENT_BYTES_MIN {
+            reply::reply(&mut c.output, meta.xid, *applied, None, |w| {
+                w.i32(names.count() as i32);
+                names.pieces().iter().for_each(|piece| w.0.extend_from_slice(piece.bytes()));
+                stat.iter().for_each(|stat| w.stat(stat));
+            });
+            return Ok(Outcome::Written);
+        }
+        let mut body = Pieces::default();
+        budget.charge(budget::bytes(body.names(names)));
+        stat.iter().for_each(|stat| body.writer().stat(stat));
+        Ok(Outcome::Long(body))
+    }
+
+    /// Answers a getData that has been found to succeed.
+    fn lend_value(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        path: &str,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Sliced> {
+        let (node, mut body) = (self.tree.get(path).expect("the caller has found it"), Pieces::default());
+        body.value(node.znode());
+        body.writer().stat(&node.stat());
+        self.answer_in_pieces(conn, meta, body, now, out)
+    }
+
+    fn answer_in_pieces(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        rest: Pieces,
+        now: Now,
+        out: &mut Effects,
+    ) -> Option<Sliced> {
+        let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, self.applied, None);
+        self.count_reply(conn, meta, bytes, None, now, out);
+        self.begin_reply(conn, LongReply { rest, events: Vec::new() }, out)
+    }
+}

@@ -1,0 +1,72 @@
+//! Long replies that the driver sends from where their bytes lie: in znodes, and in the pieces of listings. So one value
+//! for many readers is copied only by the kernel.
+//!
+//! A lent reply comes behind the connection's output. Its next requests and its events wait until the reply is sent.
+//! If one of its writes is committed first, the rest of the reply is copied into the output after all.
+
+use std::io::IoSlice;
+
+use ringkeeper_wire::base::{ConnId, limits};
+
+use super::conn::Conn;
+use super::long_reply::LongReply;
+use super::slices::Sliced;
+use super::{Effects, Shard, mark_dirty};
+
+/// A lent reply takes a system call of its own. For a shorter one that costs more than the copy.
+pub const LENT_BYTES_MIN: usize = 32 << 10;
+
+/// Linux takes no more slices in one call (IOV_MAX).
+const SLICES_MAX: usize = 1024;
+
+impl Shard {
+    /// The driver will ask [`Shard::is_lending`] whenever this new connection is dirty.
+    #[doc(hidden)]
+    pub fn allow_lending(&mut self, conn: ConnId) {
+        self.conns.get_mut(conn).into_iter().for_each(|c| c.may_lend = true);
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_lending(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(Conn::is_lending)
+    }
+
+    /// The output from the offset `sent` on, and then the lent reply, as much as is sent at a time.
+    #[doc(hidden)]
+    pub fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
+        let Some(c) = self.conns.get(conn) else { return Vec::new() };
+        let Some(Sliced::Reply(reply)) = c.sliced.as_deref() else { return Vec::new() };
+        let mut room = limits::SEND_CHUNK_BYTES;
+        let slices = [&c.output[sent..]].into_iter().chain(reply.rest.slices()).filter(|bytes| !bytes.is_empty());
+        let slices = slices.take(SLICES_MAX).map_while(|bytes| {
+            let taken = bytes.len().min(room);
+            room -= taken;
+            (taken > 0).then(|| IoSlice::new(&bytes[..taken]))
+        });
+        slices.collect()
+    }
+
+    /// The driver has emptied the output, and has sent `count` bytes of the lent reply. [`Shard::on_flushed`] follows.
+    #[doc(hidden)]
+    pub fn on_lent_sent(&mut self, conn: ConnId, count: usize) {
+        if let Some(c) = self.conns.get_mut(conn)
+            && let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()
+            && reply.rest.skip(count)
+        {
+            c.output.append(&mut reply.events);
+            c.sliced = None;
+            self.blocked.insert(conn);
+        }
+    }
+
+    /// Lends the reply, or copies its first piece. Returns what is left to do.
+    pub(super) fn begin_reply(&mut self, conn: ConnId, reply: LongReply, out: &mut Effects) -> Option<Sliced> {
+        let c = self.conns.get_mut(conn)?;
+        if !c.may_lend || reply.rest.len() < LENT_BYTES_MIN {
+            return self.reply_slice(conn, reply, out);
+        }
+        mark_dirty(c, out);
+        Some(Sliced::Reply(reply))
+    }
+}

@@ -1,0 +1,80 @@
+//! A client gets the same bytes whether its long replies are lent or copied.
+
+use ringkeeper_wire::base::{ConnId, SessionId, SplitMix64};
+
+use super::rig::*;
+
+fn with_large_znode(lends: bool) -> (Rig, ConnId) {
+    let mut rig = Rig::new();
+    rig.commit(&create("/a", &Vec::from_iter((0..70_000).map(|at| (at % 251) as u8))));
+    (0..200).for_each(|number| rig.commit(&create(&format!("/a/{number:0300}"), b"")));
+    rig.commit(&create("/b", b""));
+    let conn = rig.connect();
+    lends.then(|| rig.shard.allow_lending(conn));
+    (rig, conn)
+}
+
+/// What a socket with so much room takes.
+fn receive(rig: &mut Rig, conn: ConnId, room: usize) -> Vec<u8> {
+    let mut bytes = match rig.shard.is_lending(conn) {
+        true => Vec::from_iter(rig.shard.lent(conn, 0).iter().map(|slice| &slice[..])).concat(),
+        false => rig.shard.output(conn).clone(),
+    };
+    bytes.truncate(room);
+    let output = rig.shard.output(conn);
+    let own = output.drain(..bytes.len().min(output.len())).len();
+    rig.shard.on_lent_sent(conn, bytes.len() - own);
+    rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+    rig.end_turn();
+    bytes
+}
+
+fn receive_all(rig: &mut Rig, conn: ConnId, rng: &mut SplitMix64) -> Vec<u8> {
+    let pieces = std::iter::repeat_with(|| receive(rig, conn, 1 << rng.below(17)));
+    Vec::from_iter(pieces.take_while(|bytes| !bytes.is_empty())).concat()
+}
+
+#[test]
+fn a_lent_reply_shows_its_moment_and_events_and_later_replies_come_behind_it() {
+    for seed in 0..20 {
+        let [copied, lent] = [false, true].map(|lends| {
+            let ((mut rig, conn), mut rng) = (with_large_znode(lends), SplitMix64(seed));
+            rig.send(conn, &[get_data, children][seed as usize % 2](1, "/a", true));
+            assert_eq!(rig.shard.output(conn).len() < 100, lends);
+            let first = receive(&mut rig, conn, rng.below(60_000) as usize);
+            rig.commit(&set_data("/a", &[9; 50_000], 1));
+            rig.commit(&delete(&format!("/a/{:0300}", 199)));
+            rig.send(conn, &[children(2, "/a", false), ping(), get_data(3, "/a", false)].concat());
+            [first, receive_all(&mut rig, conn, &mut rng)].concat()
+        });
+        assert_eq!(heads(&lent), [(1, 0), (-1, 0), (2, 0), (-2, 0), (3, 0)]);
+        assert!(lent == copied, "seed {seed}");
+    }
+}
+
+#[test]
+fn the_answer_to_a_write_comes_behind_a_reply_that_is_half_sent() {
+    let [copied, lent] = [false, true].map(|lends| {
+        let (mut rig, conn) = with_large_znode(lends);
+        rig.send(conn, &[delete_request(1, "/x"), children(2, "/a", false), delete_request(3, "/b")].concat());
+        rig.answer(conn, ok(1));
+        let first = receive(&mut rig, conn, 12_345);
+        assert_eq!(rig.shard.is_lending(conn), lends);
+        let entry = rig.entry(SessionId(1), &delete("/b"), Some((conn, ok(3))));
+        rig.deliver(vec![entry]);
+        [first, receive_all(&mut rig, conn, &mut SplitMix64(1))].concat()
+    });
+    assert_eq!(heads(&lent), [(1, 0), (2, 0), (3, 0)]);
+    assert!(lent == copied);
+}
+
+#[test]
+fn a_client_that_leaves_a_lent_reply_unread_is_closed() {
+    let (mut rig, conn) = with_large_znode(true);
+    rig.send(conn, &get_data(1, "/a", false));
+    for _ in 0..30 {
+        rig.pass_ms(1000);
+        rig.tick();
+    }
+    assert!(rig.is_closed(conn));
+}

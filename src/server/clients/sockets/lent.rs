@@ -1,0 +1,68 @@
+//! Sends a connection's output and the long reply that the shard lends, with one call and without a copy.
+
+use std::io::{ErrorKind, IoSlice};
+use std::net::TcpStream;
+
+use ringkeeper_machines::shard::Effects;
+use ringkeeper_wire::base::{ConnId, Now};
+use socket2::SockRef;
+
+use super::{CUT_BYTES, ClientSockets, get};
+use crate::executor::engine::Sent;
+use crate::executor::machines::ShardMachine;
+
+/// Beyond so many bytes in a turn, lent replies wait for the next one.
+pub const TURN_BYTES: usize = 1 << 20;
+
+impl ClientSockets {
+    pub(super) fn send_lent(
+        &mut self,
+        id: ConnId,
+        has_time: bool,
+        machine: &mut impl ShardMachine,
+        now: Now,
+        out: &mut Effects,
+    ) -> Sent {
+        // A connection may be dirty twice.
+        let conn = get(&mut self.conns, id).filter(|conn| !conn.full && machine.is_lending(id));
+        let Some(conn) = conn else { return Sent::Bytes(0) };
+        conn.held = false;
+        if !has_time {
+            self.unsent.extend((!std::mem::replace(&mut conn.unsent, true)).then_some(id));
+            return Sent::Bytes(0);
+        }
+        let Some((count, is_full)) = send_all(&conn.stream, &mut machine.lent(id, conn.sent)) else {
+            return Sent::Failed;
+        };
+        (conn.full, conn.sent) = (is_full, conn.sent + count);
+        let output = machine.output(id);
+        if let Some(lent) = conn.sent.checked_sub(output.len()) {
+            output.clear();
+            output.shrink_to(CUT_BYTES);
+            conn.sent = 0;
+            machine.on_lent_sent(id, lent);
+        } else if conn.sent >= CUT_BYTES && conn.sent * 2 >= output.len() {
+            output.drain(..std::mem::take(&mut conn.sent));
+        }
+        machine.on_flushed(id, now, out);
+        Sent::Bytes(count)
+    }
+}
+
+/// Returns how many bytes were sent, and whether the socket is full. `None`: it has failed.
+fn send_all(stream: &TcpStream, mut slices: &mut [IoSlice<'_>]) -> Option<(usize, bool)> {
+    let mut sent = 0;
+    // Epoll reports room only after a send that has found none.
+    while !slices.is_empty() {
+        match SockRef::from(stream).send_vectored_with_flags(slices, libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL) {
+            Ok(count) => {
+                sent += count;
+                IoSlice::advance_slices(&mut slices, count);
+            }
+            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(_) => return None,
+        }
+    }
+    Some((sent, !slices.is_empty()))
+}

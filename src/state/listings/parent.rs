@@ -1,0 +1,123 @@
+//! One listed parent: its names as of some zxid, and the changes since then.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ringkeeper_wire::base::{Instant, Zxid};
+
+use super::sorting::Sorting;
+use super::{ParentPath, Slice, SortedNames};
+
+/// The memory of a parent beside its path and names.
+const PARENT_BYTES: usize = 512;
+/// The memory of a change beside its name.
+const CHANGE_BYTES: usize = 96;
+/// A change of a piece takes about as long as sorting so many names.
+const CHANGE_COST: usize = 4;
+/// A change is skipped if one of so many later ones has the same name. Many children live only for a moment.
+const LOOK_AHEAD: usize = 8;
+
+pub(super) enum Names {
+    Sorting(Box<Sorting>),
+    Sorted(Arc<SortedNames>),
+}
+
+struct NameChange {
+    name: Box<[u8]>,
+    exists: bool,
+    pzxid: Zxid,
+}
+
+pub(super) struct ListedParent {
+    pub path: ParentPath,
+    pub names: Names,
+    /// All changes with a later pzxid are in `changes`.
+    pub pzxid: Zxid,
+    changes: VecDeque<NameChange>,
+    change_bytes: usize,
+    /// While a request waits for the names: how many changes the last slice has left.
+    backlog: Option<usize>,
+    pub expires: Instant,
+}
+
+impl ListedParent {
+    pub fn new(path: ParentPath, names: Names, pzxid: Zxid) -> ListedParent {
+        let changes = VecDeque::new();
+        ListedParent { path, names, pzxid, changes, change_bytes: 0, backlog: None, expires: Instant(0) }
+    }
+
+    pub fn memory(&self) -> usize {
+        let names = match &self.names {
+            Names::Sorting(sorting) => sorting.memory,
+            Names::Sorted(names) => names.memory(),
+        };
+        PARENT_BYTES + self.path.len() + names + self.change_bytes
+    }
+
+    pub fn current(&self) -> Option<&Arc<SortedNames>> {
+        match &self.names {
+            Names::Sorted(names) if self.changes.is_empty() => Some(names),
+            _ => None,
+        }
+    }
+
+    /// Returns the memory that the change takes.
+    #[inline]
+    pub fn note(&mut self, name: &[u8], exists: bool, pzxid: Zxid) -> usize {
+        self.changes.push_back(NameChange { name: name.into(), exists, pzxid });
+        self.change_bytes += CHANGE_BYTES + name.len();
+        CHANGE_BYTES + name.len()
+    }
+
+    /// Whether sorting anew would be cheaper than the changes.
+    #[inline]
+    pub fn is_outdated(&self) -> bool {
+        matches!(&self.names, Names::Sorted(names) if self.changes.len() > LOOK_AHEAD + names.count() / 2)
+            && !self.is_awaited()
+    }
+
+    #[inline]
+    pub fn is_awaited(&self) -> bool {
+        self.backlog.is_some()
+    }
+
+    /// Goes on from another shard's names, which must not be older than `self.pzxid`.
+    pub fn adopt(&mut self, pzxid: Zxid, names: Arc<SortedNames>) {
+        (self.pzxid, self.names) = (pzxid, Names::Sorted(names));
+        while let Some(change) = self.changes.pop_front_if(|change| change.pzxid <= pzxid) {
+            self.change_bytes -= CHANGE_BYTES + change.name.len();
+        }
+    }
+
+    /// Works for one slice towards the present names.
+    pub fn advance(&mut self, slice: &mut Slice) {
+        match &mut self.names {
+            Names::Sorting(sorting) => {
+                if let Some(names) = sorting.advance(slice) {
+                    self.names = Names::Sorted(Arc::new(names));
+                }
+            }
+            Names::Sorted(names) => {
+                // New changes make the slice longer, so that writers cannot keep a request waiting for ever.
+                let (left_max, end) = (self.backlog.unwrap_or(usize::MAX), slice.spent.saturating_add(slice.names));
+                while slice.spent < end
+                    && let Some(NameChange { name, exists, pzxid }) = self.changes.pop_front()
+                {
+                    (self.pzxid, self.change_bytes) = (pzxid, self.change_bytes - CHANGE_BYTES - name.len());
+                    if self.changes.len() < left_max {
+                        slice.spent += CHANGE_COST * Slice::cost_of(&name);
+                    }
+                    match exists {
+                        _ if self.changes.iter().take(LOOK_AHEAD).any(|later| later.name == name) => {}
+                        true => Arc::make_mut(names).insert(&name),
+                        false => Arc::make_mut(names).remove(&name),
+                    }
+                }
+            }
+        }
+        self.backlog = self.current().is_none().then_some(self.changes.len());
+        if self.backlog.is_none() {
+            self.changes = VecDeque::new();
+        }
+    }
+}
