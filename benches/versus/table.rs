@@ -13,6 +13,7 @@ pub fn rate(value: f64) -> String {
     match value {
         1e6.. => format!("{:.2} M/s", value / 1e6),
         1e3.. => format!("{:.1} k/s", value / 1e3),
+        ..20.0 => format!("{value:.1} /s"),
         _ => format!("{value:.0} /s"),
     }
 }

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringkeeper_client::Stores;
+use ringkeeper_client::{Login, LoginArgs, Stores};
 use ringkeeper_wire::base::saved;
 
+use super::applications::ApplicationArgs;
 use super::mix::spec::{RunDefaults, Spec};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
@@ -86,20 +87,26 @@ pub enum Measure {
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_long_help = "\
-Examples:
+Examples, for a server on this machine with default settings:
   ringkeeper bench --workload mixed --connections 50 --outstanding 16
-  ringkeeper bench --rate 20000 --duration 60s            open loop, latency from when a request was due
-  ringkeeper bench --server-pid $(pidof ringkeeper) --cpu 1 --json
-  ringkeeper bench --measure idle-sessions --connections 10000 --server-pid 4711
+  ringkeeper bench --application tables
+  ringkeeper bench --application discovery --scale 10
+  ringkeeper bench --application watches
+  ringkeeper bench --application lock --connections 10
+  ringkeeper bench --rate 20000 --duration 60s      # open loop: latency counts from when a request was due
+  ringkeeper bench --server-pid $(pidof -s ringkeeper) --cpu 0 --json
+  ringkeeper bench --measure idle-sessions --connections 50 --server-pid $(pidof -s ringkeeper)
   ringkeeper bench --measure load-znodes --count 1000000 --keep
-  ringkeeper bench --root /ycsb --keep --keys 1000000 --keys-per-multi 200 --zipfian --read-ratio 1      YCSB A
-  ringkeeper bench --root /ycsb --keep --keys 1000000 --prepared --zipfian --read-ratio 19      YCSB B, on the same keys
-  ringkeeper bench --workload read --linearizable -c 128 -k 16
+  ringkeeper bench --root /ycsb --keep --keys 1000000 --keys-per-multi 200 --zipfian --read-ratio 1      # YCSB A
+  ringkeeper bench --root /ycsb --keep --keys 1000000 --prepared --zipfian --read-ratio 19      # YCSB B, on the same keys
+  ringkeeper bench --workload read --linearizable -k 16
   ringkeeper bench --workload list --extension children-page --children 1000 --keys 10
   ringkeeper bench --workload clickhouse-prod-mix --duration 60s
-  ringkeeper bench --keeper-bench prod_mix.yaml --server 127.0.0.1:9181
-  ringkeeper bench --rate 20000 --beside connect-storm      tails under a disturbance
-  ringkeeper bench --server zk1:2281 --trust-store authority.pem --key-store client.pem      over TLS
+  ringkeeper bench --rate 20000 --beside big-list      # tails under a disturbance
+  RINGKEEPER_PASSWORD=secret ringkeeper bench --user bench      # each session logs in
+
+By default a server takes 60 connections from one address. A load without --connections then uses 50. More
+connections, and --beside connect-storm, need maxClientCnxns=0. For TLS give --trust-store and --key-store.
 
 A run makes a znode /bench-* for itself and removes it at the end. It fails (exit code 1) if any request
 was answered with an error, out of order, or not at all, and if any connection was lost.
@@ -203,8 +210,34 @@ pub struct BenchArgs {
 pub struct BenchCommand {
     #[command(flatten)]
     pub args: BenchArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Keys and requests")]
     pub keys: KeyArgs,
+    #[command(flatten, next_help_heading = "Applications")]
+    pub application: ApplicationArgs,
+    #[command(flatten)]
+    pub login: LoginArgs,
+}
+
+impl From<BenchArgs> for BenchCommand {
+    fn from(args: BenchArgs) -> BenchCommand {
+        let (keys, application, login) = Default::default();
+        BenchCommand { args, keys, application, login }
+    }
+}
+
+/// The arguments, and the login of each session.
+#[derive(Clone)]
+pub struct Run {
+    pub args: BenchArgs,
+    pub login: Option<Login>,
+}
+
+impl std::ops::Deref for Run {
+    type Target = BenchArgs;
+
+    fn deref(&self) -> &BenchArgs {
+        &self.args
+    }
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use super::endpoint::{self, Endpoint};
 use super::measure::create_all;
 use super::session::{self, Opened, Session};
-use super::{BenchArgs, Beside, plan, system, wire};
+use super::{Beside, Run, plan, system, wire};
 
 /// The most connections that a disturbance has.
 pub const CONNECTIONS_MAX: usize = STORM_CLIENTS + 1;
@@ -44,7 +44,7 @@ pub struct Done {
 
 impl Disturbance {
     /// Makes the znodes it needs below `root`, which exists.
-    pub fn prepare(what: Beside, args: &BenchArgs, root: &str) -> Result<Disturbance, String> {
+    pub fn prepare(what: Beside, args: &Run, root: &str) -> Result<Disturbance, String> {
         let servers = endpoint::resolve(args)?;
         let path = format!("{root}/beside");
         let mut session = Session::open(&servers, 30_000)?;

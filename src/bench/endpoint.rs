@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use ringkeeper_auth::tls::{Client, Session};
-use ringkeeper_client::Stream;
+use ringkeeper_client::{Login, Stream};
 use socket2::{Domain, Socket, Type};
 
-use super::BenchArgs;
+use super::Run;
 
 /// Connections from one loopback address, which has some 28,000 ports to connect from.
 const CONNECTIONS_PER_SOURCE: usize = 20_000;
@@ -22,16 +22,17 @@ pub struct Endpoint {
     /// The host as the user wrote it.
     pub host: String,
     pub tls: Option<Client>,
+    pub login: Option<Login>,
 }
 
 /// Resolves `host:port[,host:port...]`.
-pub fn resolve(args: &BenchArgs) -> Result<Vec<Endpoint>, String> {
+pub fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
     let one = |server: &str| {
         let mut found =
             server.to_socket_addrs().map_err(|e| format!("--server `{server}`: {e} (expected host:port)"))?;
         let address = found.next().ok_or(format!("--server `{server}`: no address"))?;
         let host = server.rsplit_once(':').map_or(server, |(host, _)| host).to_owned();
-        Ok(Endpoint { address, host, tls: args.stores.client.clone() })
+        Ok(Endpoint { address, host, tls: args.stores.client.clone(), login: args.login.clone() })
     };
     args.server().split(',').map(one).collect()
 }

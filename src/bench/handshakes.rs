@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::endpoint::{self, Endpoint};
 use super::session::ANSWER_TIMEOUT;
-use super::{BenchArgs, Measure, report, system};
+use super::{Measure, Run, report, system};
 
 /// The state that all clients share.
 #[derive(Default)]
@@ -32,7 +32,7 @@ struct Sample {
     own_cpu: f64,
 }
 
-pub fn measure(args: &BenchArgs) -> Result<(), String> {
+pub fn measure(args: &Run) -> Result<(), String> {
     let client = args.stores.client.as_ref().ok_or("this measurement needs --trust-store")?;
     let resumes = args.measure == Some(Measure::ResumedHandshakes);
     let (servers, cpus) = (endpoint::resolve(args)?, args.cpus()?);
@@ -81,7 +81,7 @@ fn repeat(server: &Endpoint, cpu: Option<usize>, progress: &Progress) -> Result<
 }
 
 /// Takes a sample when `time` has passed, or when a client has failed.
-fn sample_after(time: Duration, args: &BenchArgs, progress: &Progress) -> Result<Sample, String> {
+fn sample_after(time: Duration, args: &Run, progress: &Progress) -> Result<Sample, String> {
     let start = Instant::now();
     while start.elapsed() < time && !progress.is_over.load(Relaxed) {
         std::thread::sleep(time.saturating_sub(start.elapsed()).min(Duration::from_millis(200)));
@@ -95,7 +95,7 @@ fn sample_after(time: Duration, args: &BenchArgs, progress: &Progress) -> Result
     })
 }
 
-fn figures(args: &BenchArgs, name: &str, first: &Sample, last: &Sample) -> Result<Value, String> {
+fn figures(args: &Run, name: &str, first: &Sample, last: &Sample) -> Result<Value, String> {
     let seconds = (last.at - first.at).as_secs_f64();
     let resumed = last.resumed - first.resumed;
     let count = last.full - first.full + resumed;

@@ -12,6 +12,7 @@
 //! plan        workloads as templates
 //! keys        which key a request asks for: uniform or zipfian
 //! mix         weighted mixes: ClickHouse's, and keeper-bench's files
+//! applications  clients that behave as real applications do
 //! session     blocking housekeeping: prepare, clean up, open many sessions
 //! conn        one loaded connection
 //! load        the loop, closed and open
@@ -27,6 +28,7 @@
 //! ```
 
 pub mod answers;
+mod applications;
 mod args;
 mod beside;
 mod conn;
@@ -45,6 +47,8 @@ mod tally;
 mod watches;
 pub mod wire;
 
+use applications::ApplicationArgs;
+use args::Run;
 pub use args::{BenchArgs, BenchCommand, Beside, KeyArgs, Measure, Workload};
 use mix::Mix;
 use mix::spec::Spec;
@@ -53,14 +57,19 @@ use plan::{Plan, Templates};
 /// The connections that fit into the default of `maxClientCnxns`, with room for other clients on this host.
 const FEWER: usize = 50;
 
+/// For so long a server may still count connections that are closed.
+const CLOSING: std::time::Duration = std::time::Duration::from_millis(300);
+
 /// Runs what the arguments ask for and prints its result.
 /// An error is a message for the user; any wrong answer of the server is one.
 pub fn run(args: BenchArgs) -> Result<(), String> {
-    run_command(BenchCommand { args, keys: KeyArgs::default() })
+    run_command(args.into())
 }
 
 /// The same with all options of the command line.
-pub fn run_command(BenchCommand { mut args, keys }: BenchCommand) -> Result<(), String> {
+pub fn run_command(BenchCommand { mut args, keys, application, login }: BenchCommand) -> Result<(), String> {
+    let may_use_fewer = args.connections.is_none();
+    args.connections = args.connections.or(application.connections());
     let mix = args.mix()?;
     if let Some(spec) = &mix {
         args.accept(&spec.terms);
@@ -77,17 +86,18 @@ pub fn run_command(BenchCommand { mut args, keys }: BenchCommand) -> Result<(), 
         // The one-shot measurements run on this thread; load has threads of its own.
         system::pin_to(*cpu)?;
     }
+    let mut args = Run { args, login: login.read()? };
     match args.measure {
-        None => match load_and_report(&args, &keys, mix.as_ref()) {
-            Err(why) if args.connections.is_none() && why.contains(endpoint::CONNECTION_LIMIT) => {
+        None => {
+            if may_use_fewer && args.connections() > FEWER && !takes_all_connections(&args)? {
                 eprintln!(
                     "bench: the server's maxClientCnxns is too low for {} connections; using {FEWER}",
                     args.connections()
                 );
-                load_and_report(&BenchArgs { connections: Some(FEWER), ..args }, &keys, mix.as_ref())
+                args.args.connections = Some(FEWER);
             }
-            outcome => outcome,
-        },
+            load_and_report(&args, &keys, &application, mix.as_ref())
+        }
         Some(Measure::IdleSessions) => measure::idle_sessions(&args),
         Some(Measure::Watchers) => watches::watchers(&args),
         Some(Measure::Watches) => watches::watches(&args),
@@ -96,28 +106,56 @@ pub fn run_command(BenchCommand { mut args, keys }: BenchCommand) -> Result<(), 
         Some(Measure::Handshakes | Measure::ResumedHandshakes) => handshakes::measure(&args),
         Some(Measure::Generator) => {
             let mirror = mirror::Mirror::start(Some(args.mirror_cpu), args.value_bytes, mirror::Fault::None)?;
-            load_and_report(&BenchArgs { server: Some(mirror.address().to_string()), ..args }, &keys, mix.as_ref())
+            let args = BenchArgs { server: Some(mirror.address().to_string()), ..args.args };
+            load_and_report(&Run { args, login: None }, &keys, &application, mix.as_ref())
         }
     }
 }
 
-fn load_and_report(args: &BenchArgs, keys: &KeyArgs, mix: Option<&Spec>) -> Result<(), String> {
-    let root = args.root();
-    let plan = match mix {
-        Some(spec) => Plan::Mix(Mix::new(spec, &root, args.connections())?),
-        None => Plan::Templates(Templates::new(args, keys, &root)),
+/// Tries the run's connections before any znode is made.
+fn takes_all_connections(args: &Run) -> Result<bool, String> {
+    let servers = endpoint::resolve(args)?;
+    // This one shows that the server serves, and stands for the session that prepares and cleans up.
+    let first = session::Session::open(&servers, args.session_timeout_ms())?;
+    let fits = match session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {}) {
+        Err(why) if why.contains(endpoint::CONNECTION_LIMIT) => false,
+        opened => opened.and_then(session::close_all).map(|()| true)?,
     };
-    let prepared = if keys.prepared { Ok(()) } else { measure::prepare(args, keys, &root, &plan) };
-    let outcome = prepared.and_then(|()| load::run(args, keys, &root, plan));
-    let cleaned = measure::clean_up(args, &root).or_else(|_| {
-        // The server may still count the connections of the load.
-        std::thread::sleep(std::time::Duration::from_millis(300));
+    first.close()?;
+    std::thread::sleep(CLOSING);
+    Ok(fits)
+}
+
+fn load_and_report(args: &Run, keys: &KeyArgs, chosen: &ApplicationArgs, mix: Option<&Spec>) -> Result<(), String> {
+    let root = args.root();
+    let mix = mix.map(|spec| Mix::new(spec, &root, args.connections())).transpose()?;
+    // A root that this run cannot create is not its own to clean up.
+    let session = (!keys.prepared).then(|| measure::create_root(args, &root)).transpose()?;
+    let outcome = match (chosen.application, mix) {
+        (Some(_), _) => applications::run(args, keys, chosen, &root, session),
+        (None, Some(mix)) => run_plan(args, keys, &root, Plan::Mix(mix), session),
+        (None, None) => run_plan(args, keys, &root, Plan::Templates(Templates::new(args, keys, &root)), session),
+    };
+    outcome.and(measure::clean_up(args, &root).or_else(|_| {
+        std::thread::sleep(CLOSING);
         measure::clean_up(args, &root)
-    });
-    let outcome = outcome?;
+    }))
+}
+
+fn run_plan(
+    args: &Run,
+    keys: &KeyArgs,
+    root: &str,
+    plan: Plan,
+    session: Option<session::Session>,
+) -> Result<(), String> {
+    if let Some(session) = session {
+        measure::prepare(session, args, keys, root, &plan)?;
+    }
+    let outcome = load::run(args, keys, root, plan)?;
     report::print_load(args, keys, &outcome);
     match outcome.tally.error_count() {
-        0 => cleaned,
+        0 => Ok(()),
         count => Err(format!("{count} requests were answered with an error")),
     }
 }

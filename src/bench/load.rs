@@ -16,7 +16,7 @@ use super::beside::{Disturbance, Done};
 use super::conn::{Conn, READ_BYTES_MIN};
 use super::plan::Plan;
 use super::tally::{Counted, Tally};
-use super::{BenchArgs, KeyArgs, endpoint, session, system};
+use super::{KeyArgs, Run, endpoint, session, system};
 use mio::{Events, Poll, Token};
 use ringkeeper_wire::base::SplitMix64;
 
@@ -62,7 +62,7 @@ pub struct Outcome {
 
 /// Opens the connections, runs warm-up and window, and returns what was measured.
 /// The plan's znodes must have been prepared below `root`.
-pub fn run(args: &BenchArgs, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
+pub fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome, String> {
     let servers = endpoint::resolve(args)?;
     let cpus = args.cpus()?;
     let plan = Arc::new(plan);
@@ -129,7 +129,7 @@ struct Sample {
 }
 
 impl Sample {
-    fn take(args: &BenchArgs, thread_ids: &[Arc<AtomicU32>]) -> Result<Sample, String> {
+    fn take(args: &Run, thread_ids: &[Arc<AtomicU32>]) -> Result<Sample, String> {
         let pids = &args.server_pid;
         let server = match pids.is_empty() {
             true => None,
@@ -144,7 +144,7 @@ impl Sample {
 
 /// Waits through warm-up and window, tells the progress, and samples processes at both ends.
 fn supervise<T>(
-    args: &BenchArgs,
+    args: &Run,
     base: Instant,
     threads: &[JoinHandle<T>],
     thread_ids: &[Arc<AtomicU32>],

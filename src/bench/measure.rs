@@ -9,13 +9,17 @@ use serde_json::json;
 use super::endpoint::{self, Endpoint};
 use super::plan::{self, Plan};
 use super::session::{self, Opened, Session};
-use super::{BenchArgs, KeyArgs, Workload, report, system, wire};
+use super::{KeyArgs, Run, Workload, report, system, wire};
+
+/// Returns the session that has created it.
+pub fn create_root(args: &Run, root: &str) -> Result<Session, String> {
+    let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
+    create_all(&mut session, 1, |_| root.to_string(), b"").map(|()| session)
+}
 
 /// Creates the znodes that a workload needs below `root`.
-pub fn prepare(args: &BenchArgs, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
-    let mut session = Session::open(&endpoint::resolve(args)?, 30_000)?;
+pub fn prepare(mut session: Session, args: &Run, keys: &KeyArgs, root: &str, plan: &Plan) -> Result<(), String> {
     let data = plan::value(args.value_bytes);
-    create_all(&mut session, 1, |_| root.to_string(), b"")?;
     if let Plan::Mix(mix) = plan {
         session.pipeline(
             mix.znodes.len() as u64,
@@ -42,7 +46,7 @@ pub fn prepare(args: &BenchArgs, keys: &KeyArgs, root: &str, plan: &Plan) -> Res
 }
 
 /// Removes what a run has made, unless it is to be kept.
-pub fn clean_up(args: &BenchArgs, root: &str) -> Result<(), String> {
+pub fn clean_up(args: &Run, root: &str) -> Result<(), String> {
     if args.keep {
         return Ok(());
     }
@@ -67,7 +71,7 @@ pub fn create_all(session: &mut Session, count: u64, path: impl Fn(u64) -> Strin
     )
 }
 
-fn create_in_multis(
+pub fn create_in_multis(
     session: &mut Session,
     count: u64,
     each: u64,
@@ -95,7 +99,7 @@ fn created(path: &str, err: i32) -> Result<(), String> {
 }
 
 /// As many sessions as `--connections` asks for, telling how far it is.
-pub fn open_sessions(args: &BenchArgs, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
+pub fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, String> {
     let mut told = Instant::now();
     session::open_many(servers, args.connections(), 60_000, |count| {
         if told.elapsed() >= Duration::from_secs(2) {
@@ -105,12 +109,12 @@ pub fn open_sessions(args: &BenchArgs, servers: &[Endpoint]) -> Result<Vec<Opene
     })
 }
 
-pub fn needs_pids(args: &BenchArgs) -> Result<&[u32], String> {
+pub fn needs_pids(args: &Run) -> Result<&[u32], String> {
     if args.server_pid.is_empty() { Err("this measurement needs --server-pid".into()) } else { Ok(&args.server_pid) }
 }
 
 /// How much the server grows by `--connections` idle sessions.
-pub fn idle_sessions(args: &BenchArgs) -> Result<(), String> {
+pub fn idle_sessions(args: &Run) -> Result<(), String> {
     let pids = needs_pids(args)?;
     let servers = endpoint::resolve(args)?;
     Session::open(&servers, 30_000)?.close()?;
@@ -150,7 +154,7 @@ pub fn stable_memory(pids: &[u32]) -> Result<u64, String> {
 }
 
 /// Creates `--count` znodes as /root/xxx/yyy, a thousand below each parent, and reports memory.
-pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
+pub fn load_znodes(args: &Run) -> Result<(), String> {
     const FAN_OUT: u64 = 1000;
     let servers = endpoint::resolve(args)?;
     let before = needs_pids(args).ok().map(stable_memory).transpose()?;
@@ -203,7 +207,7 @@ pub fn load_znodes(args: &BenchArgs) -> Result<(), String> {
 }
 
 /// How long until the server serves: a session opened, a read answered.
-pub fn first_read(args: &BenchArgs) -> Result<(), String> {
+pub fn first_read(args: &Run) -> Result<(), String> {
     let server = &endpoint::resolve(args)?[0];
     let took = session::wait_until_served(server, Duration::from_secs(300))?;
     report::print_measure(args, json!({ "measure": "first-read", "ms": took.as_secs_f64() * 1e3 }));

@@ -9,7 +9,7 @@ use super::{BenchArgs, KeyArgs, wire};
 const QUANTILES: [(&str, f64); 4] = [("p50", 0.5), ("p90", 0.9), ("p99", 0.99), ("p99.9", 0.999)];
 
 /// Latencies in microseconds.
-fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value {
+pub fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value {
     let mut value = json!({ "count": count, "per_s": count as f64 / seconds });
     if !latency.is_empty() {
         for (name, quantile) in QUANTILES {
@@ -69,6 +69,51 @@ fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
     value
 }
 
+fn print_latency(name: &str, part: &Value) {
+    print!("  {name:<7}{:>10.0}/s ", part["per_s"].as_f64().unwrap_or_default());
+    for quantile in ["p50", "p90", "p99", "p99.9", "max"] {
+        let micros = part[format!("{quantile}_us")].as_f64().unwrap_or_default();
+        print!("  {quantile} {}", human_micros(micros));
+    }
+    println!();
+}
+
+fn print_cpu(args: &BenchArgs, value: &Value) {
+    let number = |name: &str| value[name].as_f64().unwrap_or_default();
+    if value.get("server_cpu").is_some() {
+        println!(
+            "  server  {:.2} CPU-s per million operations, {:.0} % of a CPU, {:.1} MB resident",
+            number("server_cpu_s_per_million"),
+            number("server_cpu") * 100.0,
+            number("server_rss") / 1e6
+        );
+    }
+    println!("  generator {:.0} % of a CPU", number("generator_cpu") * 100.0);
+    if number("generator_cpu") > 0.95 * args.threads as f64 {
+        println!("  the generator was busy all the time: the server may be faster than this");
+    }
+}
+
+pub fn print_application(args: &BenchArgs, (name, scale): (&str, usize), mut value: Value) {
+    value["application"] = name.into();
+    value["scale"] = scale.into();
+    value["server"] = args.server().into();
+    value["connections"] = args.connections().into();
+    if args.output.json {
+        println!("{value}");
+        return;
+    }
+    let number = |name: &str| value[name].as_f64().unwrap_or_default();
+    println!("{name} x {scale} on {}: {} connections, {:.1} s", args.server(), args.connections(), number("seconds"));
+    println!(
+        "  {:>12.1} operations/s, {:.0} bytes received for each",
+        number("ops_per_s"),
+        number("received_bytes_per_op")
+    );
+    print_latency("all", &value["all"]);
+    print_cpu(args, &value);
+}
+
 pub fn print_load(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) {
     let value = load_json(args, keys, outcome);
     if args.output.json {
@@ -91,25 +136,9 @@ pub fn print_load(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) {
         if part["count"].as_u64() == Some(0) || (name == "all" && one_sided) {
             continue;
         }
-        print!("  {name:<7}{:>10.0}/s ", part["per_s"].as_f64().unwrap_or_default());
-        for quantile in ["p50", "p90", "p99", "p99.9", "max"] {
-            let micros = part[format!("{quantile}_us")].as_f64().unwrap_or_default();
-            print!("  {quantile} {}", human_micros(micros));
-        }
-        println!();
+        print_latency(name, part);
     }
-    if outcome.server.is_some() {
-        println!(
-            "  server  {:.2} CPU-s per million operations, {:.0} % of a CPU, {:.1} MB resident",
-            number("server_cpu_s_per_million"),
-            number("server_cpu") * 100.0,
-            number("server_rss") / 1e6
-        );
-    }
-    println!("  generator {:.0} % of a CPU", outcome.own_cpu * 100.0);
-    if outcome.own_cpu > 0.95 * args.threads as f64 {
-        println!("  the generator was busy all the time: the server may be faster than this");
-    }
+    print_cpu(args, &value);
     if let Some(beside) = &outcome.beside {
         println!(
             "  beside  {}, {} times, the slowest {}, {:.0} % of a CPU",

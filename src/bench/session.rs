@@ -4,7 +4,8 @@ use std::io::{Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::Stream;
+use ringkeeper_client::{Handshake, Stream};
+use ringkeeper_wire::base::PeerAddress;
 
 use super::endpoint::Endpoint;
 use super::wire;
@@ -122,7 +123,7 @@ fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Du
     server.call(number, timeout, &request)
 }
 
-/// Takes the server's half of the handshake (ZK: ConnectResponse).
+/// Takes the server's half of the handshake (ZK: ConnectResponse), and logs in.
 fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
     let answer = read_frame(&mut stream).map_err(|e| server.refusal(&e))?;
     // A timeout of zero is how a server says no.
@@ -131,6 +132,12 @@ fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, St
     }
     super::endpoint::HAS_SERVED.store(true, std::sync::atomic::Ordering::Relaxed);
     let timeout_ms = wire::int_at(&answer, 4) as u32;
+    if let Some(login) = &server.login {
+        let address = PeerAddress { host: server.host.as_str().into(), port: server.address.port() };
+        let mut handshake = Handshake { stream, server: &address };
+        handshake.log_in(login).map_err(|error| error.to_string())?;
+        stream = handshake.stream;
+    }
     Ok(Opened { stream, timeout_ms })
 }
 

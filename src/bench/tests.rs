@@ -42,7 +42,12 @@ fn outcome(fault: Fault, more: &[&str]) -> Result<load::Outcome, String> {
     let mirror = Mirror::start(None, 100, fault)?;
     let args = long_args(&mirror, more);
     args.check()?;
-    load::run(&args, &KeyArgs::default(), ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
+    load::run(
+        &Run { args: args.clone(), login: None },
+        &KeyArgs::default(),
+        ROOT,
+        Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)),
+    )
 }
 
 #[test]
@@ -114,10 +119,14 @@ fn an_open_loop_charges_a_stall_to_every_request_that_was_due() {
     let mut args = args(&mirror, &["--workload", "read", "--rate", "1000"]);
     args.connections = Some(1);
     args.duration = Some(Duration::from_millis(1500));
-    let tally =
-        load::run(&args, &KeyArgs::default(), ROOT, Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)))
-            .unwrap()
-            .tally;
+    let tally = load::run(
+        &Run { args: args.clone(), login: None },
+        &KeyArgs::default(),
+        ROOT,
+        Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT)),
+    )
+    .unwrap()
+    .tally;
     // One request was slow, but about 400 were due meanwhile and waited 200 ms on average.
     assert!(tally.latency[0].value_at_quantile(0.9) > 100_000_000, "{}", tally.latency[0].value_at_quantile(0.9));
     let longest = if checks_speed() { 500_000_000 } else { 30_000_000_000 };
@@ -131,7 +140,10 @@ fn every_disturbance_takes_its_turn_and_is_reported() {
         let mut args = long_args(&mirror, &["--workload", "mixed", "--rate", "1000"]);
         args.beside = Some(*beside);
         let plan = Plan::Templates(Templates::new(&args, &KeyArgs::default(), ROOT));
-        let done = load::run(&args, &KeyArgs::default(), ROOT, plan).unwrap().beside.unwrap();
+        let done = load::run(&Run { args: args.clone(), login: None }, &KeyArgs::default(), ROOT, plan)
+            .unwrap()
+            .beside
+            .unwrap();
         assert!(done.times >= 1, "{}", done.what);
         assert!(done.slowest > Duration::ZERO);
     }
@@ -170,7 +182,7 @@ fn runs_on_prepared_keys_create_different_znodes() {
 fn keys_are_created_in_multis_or_not_at_all() {
     let run = |fault, keys| {
         let mirror = Mirror::start(None, 100, fault).unwrap();
-        run_command(BenchCommand { args: args(&mirror, &["--workload", "read", "--keys", "25", "--keep"]), keys })
+        run_command(BenchCommand { keys, ..args(&mirror, &["--workload", "read", "--keys", "25", "--keep"]).into() })
     };
     let in_multis = KeyArgs { keys_per_multi: Some(10), zipfian: true, ..KeyArgs::default() };
     assert_eq!(run(Fault::None, in_multis.clone()), Ok(()));
@@ -186,7 +198,7 @@ fn options_of_keys_are_refused_where_there_are_none() {
     let mirror = Mirror::start(None, 100, Fault::None).unwrap();
     for more in [["--workload", "clickhouse-read"], ["--measure", "load-znodes"]] {
         let keys = KeyArgs { zipfian: true, ..KeyArgs::default() };
-        assert!(run_command(BenchCommand { args: args(&mirror, &more), keys }).unwrap_err().contains("--zipfian"));
+        assert!(run_command(BenchCommand { keys, ..args(&mirror, &more).into() }).unwrap_err().contains("--zipfian"));
     }
 }
 

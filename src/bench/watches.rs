@@ -7,13 +7,13 @@ use ringkeeper_client::Stream;
 use serde_json::{Value, json};
 
 use super::endpoint::{self, Endpoint};
-use super::measure::{create_all, needs_pids, open_sessions, stable_memory};
+use super::measure::{create_all, create_root, needs_pids, open_sessions, stable_memory};
 use super::session::{self, Session};
-use super::{BenchArgs, plan, report, wire};
+use super::{Run, plan, report, wire};
 
 /// Time from sending a setData until the last of `--connections` watchers has its event; the median of
 /// `--rounds` rounds. Each round's watches are set anew and acknowledged before the clock starts.
-pub fn watchers(args: &BenchArgs) -> Result<(), String> {
+pub fn watchers(args: &Run) -> Result<(), String> {
     let servers = endpoint::resolve(args)?;
     let root = args.root();
     let mut writer = Session::open(&servers, 30_000)?;
@@ -37,7 +37,7 @@ pub fn watchers(args: &BenchArgs) -> Result<(), String> {
     Ok(())
 }
 
-fn watch_rounds(args: &BenchArgs, servers: &[Endpoint], root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
+fn watch_rounds(args: &Run, servers: &[Endpoint], root: &str, writer: &mut Session) -> Result<Vec<f64>, String> {
     let mut poll = Poll::new().map_err(|e| format!("epoll: {e}"))?;
     let mut events = Events::with_capacity(1024);
     let mut watchers = Vec::with_capacity(args.connections());
@@ -151,11 +151,11 @@ fn gather(
 }
 
 /// How much the server grows by `--count` data watches: all sessions watch all of the same znodes.
-pub fn watches(args: &BenchArgs) -> Result<(), String> {
+pub fn watches(args: &Run) -> Result<(), String> {
     let pids = needs_pids(args)?;
     let servers = endpoint::resolve(args)?;
     let root = args.root();
-    let mut writer = Session::open(&servers, 30_000)?;
+    let mut writer = create_root(args, &root)?;
     let result = set_watches(args, pids, &servers, &root, &mut writer);
     writer.delete_tree(&root, |_| {})?;
     writer.close()?;
@@ -164,14 +164,13 @@ pub fn watches(args: &BenchArgs) -> Result<(), String> {
 }
 
 fn set_watches(
-    args: &BenchArgs,
+    args: &Run,
     pids: &[u32],
     servers: &[Endpoint],
     root: &str,
     writer: &mut Session,
 ) -> Result<Value, String> {
     let znodes = args.count.div_ceil(args.connections() as u64);
-    create_all(writer, 1, |_| root.to_string(), b"")?;
     create_all(writer, znodes, |number| plan::key_path(root, number as usize), &plan::value(args.value_bytes))?;
     let mut sessions: Vec<Session> = open_sessions(args, servers)?.into_iter().map(Session::over).collect();
     let before = stable_memory(pids)?;

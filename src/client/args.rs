@@ -21,6 +21,21 @@ pub struct ConnectArgs {
         value_name = "HOST:PORT"
     )]
     pub server: String,
+    #[command(flatten)]
+    login: LoginArgs,
+    /// How long the ensemble keeps the session when it hears nothing
+    #[arg(long, global = true, default_value_t = 30, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
+    session_timeout: u64,
+    /// How long to wait for a server that serves
+    #[arg(long, global = true, default_value_t = 10, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
+    connect_timeout: u64,
+    #[command(flatten)]
+    stores: Stores,
+}
+
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(next_help_heading = "Connection")]
+pub struct LoginArgs {
     /// Log in as this user; the password is in --password-file or in RINGKEEPER_PASSWORD
     #[arg(long, global = true, env = "RINGKEEPER_USER", value_name = "NAME")]
     user: Option<String>,
@@ -36,18 +51,11 @@ pub struct ConnectArgs {
     /// Kerberos: the server's principal, or its part before the host
     #[arg(long, global = true, default_value = "zookeeper", value_name = "NAME")]
     server_principal: String,
-    /// How long the ensemble keeps the session when it hears nothing
-    #[arg(long, global = true, default_value_t = 30, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
-    session_timeout: u64,
-    /// How long to wait for a server that serves
-    #[arg(long, global = true, default_value_t = 10, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
-    connect_timeout: u64,
-    #[command(flatten)]
-    stores: Stores,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, clap::ValueEnum)]
 enum Method {
+    #[default]
     Digest,
     Sasl,
     Kerberos,
@@ -63,14 +71,17 @@ impl ConnectArgs {
         stores.open()?;
         Ok(Options {
             tls: stores.client,
-            login: self.login()?,
+            login: self.login.read()?,
             session_timeout: Duration::from_secs(self.session_timeout),
             connect_timeout: Duration::from_secs(self.connect_timeout),
             ..Options::new(&self.server)?
         })
     }
+}
 
-    fn login(&self) -> Result<Option<Login>, String> {
+impl LoginArgs {
+    /// Reads the password. Errors: what is wrong with which option.
+    pub fn read(&self) -> Result<Option<Login>, String> {
         Ok(Some(match (self.login, &self.user) {
             (Method::Kerberos, principal) => Login::Kerberos {
                 keytab: self.keytab.clone().map(|file| Keytab { file, principal: principal.clone() }),

@@ -35,9 +35,10 @@ mod stream;
 mod watches;
 mod words;
 
-pub use args::ConnectArgs;
+pub use args::{ConnectArgs, LoginArgs};
 pub use change::{Change, Done, Lifetime, NewNode, Refusal};
 pub use diagnosis::why_no_answer;
+pub use dial::Handshake;
 pub use error::Error;
 pub use extensions::{Abilities, ChildrenPage};
 pub use handle::{Client, Pending, pipelined};

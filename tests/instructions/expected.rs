@@ -5,6 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::calls::Count;
+
 const RECORD: &str = "record it: RINGKEEPER_RECORD=1 tests/run instructions";
 
 pub struct Recorded {
@@ -38,8 +40,8 @@ impl Recorded {
     }
 
     /// Errors: something is recorded that is not counted any more.
-    pub fn has_no_other(&self, counts: &[(String, f64)]) -> Result<(), String> {
-        match self.lines.iter().find(|(recorded, _)| counts.iter().all(|(name, _)| name != recorded)) {
+    pub fn has_no_other(&self, counts: &[Count]) -> Result<(), String> {
+        match self.lines.iter().find(|(recorded, _)| counts.iter().all(|count| count.name != *recorded)) {
             Some((name, _)) => Err(format!("{name:?} is recorded and not counted any more; {RECORD}")),
             None => Ok(()),
         }
@@ -57,11 +59,11 @@ impl Recorded {
 }
 
 /// Errors: the file cannot be written.
-pub fn record(counts: &[(String, f64)]) -> Result<(), String> {
+pub fn record(counts: &[Count]) -> Result<(), String> {
     let mut text =
         String::from("# Instructions per operation; tests/instructions/main.rs says how they are compared.\n");
     let _ = writeln!(text, "# Counted with {}", tools());
-    for (name, count) in counts {
+    for Count { name, instructions: count, .. } in counts {
         let _ = writeln!(text, "{name:<58}{count:>13.1}");
     }
     fs::write(path(), text).map_err(|error| format!("cannot write {}: {error}", path().display()))

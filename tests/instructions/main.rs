@@ -8,12 +8,17 @@
 //! |---|---|
 //! | `RINGKEEPER_RECORD` | writes what is counted to `expected.txt`, to be committed |
 //!
+//! The table also has the misses of a simulated last-level cache of 1 MiB, which these trees exceed as large ones exceed
+//! real caches. They are not compared.
+//!
 //! A count depends on the compiler and a little on the C library; `expected.txt` says which ones it is of. An incremental
 //! build (CARGO_INCREMENTAL=1) divides the code otherwise and takes about a tenth more.
 
 mod calls;
 mod expected;
+mod grown;
 mod hop;
+mod members;
 mod meter;
 mod parts;
 mod reads;
@@ -25,6 +30,7 @@ mod writes;
 
 use std::process::ExitCode;
 
+use calls::Count;
 use expected::Recorded;
 use ringkeeper_sys::recycler::Recycler;
 
@@ -45,6 +51,8 @@ fn main() -> ExitCode {
         watches::count();
         parts::count();
         hop::count();
+        grown::count();
+        members::count();
         return ExitCode::SUCCESS;
     }
     match judge() {
@@ -69,11 +77,11 @@ fn judge() -> Result<String, String> {
     }
     let recorded = Recorded::read()?;
     let (mut slower, mut faster) = (Vec::new(), 0);
-    println!("{:<58}{:>13}{:>13}{:>9}", "instructions per operation", "counted", "recorded", "");
-    for (name, counted) in &counts {
+    println!("{:<58}{:>13}{:>13}{:>9}{:>14}", "instructions per operation", "counted", "recorded", "", "cache misses");
+    for Count { name, instructions: counted, misses } in &counts {
         let expected = recorded.of(name)?;
         let more = counted / expected - 1.0;
-        println!("{name:<58}{counted:>13.1}{expected:>13.1}{:>+8.1}%", more * 100.0);
+        println!("{name:<58}{counted:>13.1}{expected:>13.1}{:>+8.1}%{misses:>14.1}", more * 100.0);
         if counted - expected > SLACK.max(TOLERANCE * expected) {
             slower.push(format!("  {name}: {counted:.1} instead of {expected:.1}, {:+.1} %", more * 100.0));
         }

@@ -1,10 +1,11 @@
-//! A lone server's machines without a driver: a replica, a shard with clients, and one beside it that only follows.
+//! A server's machines without a driver: a replica, a shard with clients, and one beside it that only follows.
 
 use ringkeeper::base::{ConnId, Instant, Now, ShardId, WallMs};
 use ringkeeper::codec::opcode::OpCode;
+use ringkeeper::codec::reply;
 use ringkeeper::journal::{BatchId, DiskNews};
 use ringkeeper::mail::ToShard;
-use ringkeeper::replica::{self, NoMedia, ReaperSettings, Replica, SnapshotSettings};
+use ringkeeper::replica::{self, EnsembleSettings, NoMedia, ReaperSettings, Replica, SnapshotSettings};
 use ringkeeper::shard::{self, Shard};
 
 use super::wire;
@@ -56,6 +57,29 @@ pub fn set_data(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
     })
 }
 
+pub fn delete(xid: i32, path: &str) -> Vec<u8> {
+    wire::frame(|w| {
+        w.i32(xid);
+        w.i32(OpCode::Delete.code());
+        w.string(path);
+        w.i32(-1); // any version
+    })
+}
+
+/// These requests as one.
+pub fn multi(requests: &[Vec<u8>]) -> Vec<u8> {
+    wire::frame(|w| {
+        w.i32(1);
+        w.i32(OpCode::Multi.code());
+        for request in requests {
+            let (op, record) = request[8..].split_first_chunk().unwrap();
+            reply::multi_header(w, i32::from_be_bytes(*op), -1);
+            w.0.extend_from_slice(record);
+        }
+        reply::multi_end(w);
+    })
+}
+
 fn settings() -> replica::Settings {
     let defaults = replica::Settings::defaults(2000, SHARDS);
     replica::Settings {
@@ -66,10 +90,10 @@ fn settings() -> replica::Settings {
 }
 
 impl Rig {
-    /// A server with [`CLIENTS`] clients and [`ZNODES`] znodes.
-    pub fn new() -> Rig {
+    pub fn empty(ensemble: Option<EnsembleSettings>) -> Rig {
         let now = Now { mono: Instant(1_000_000_000), wall: WallMs(1_700_000_000_000) };
-        let booted = replica::boot(&NoMedia, settings(), 1, now).unwrap_or_else(|error| panic!("{error}"));
+        let booted = replica::boot(&NoMedia, replica::Settings { ensemble, ..settings() }, 1, now)
+            .unwrap_or_else(|error| panic!("{error}"));
         let mut replica = booted.replica;
         replica.note_writers(now);
         let shard = |number| {
@@ -78,7 +102,12 @@ impl Rig {
         };
         let (shard, bystander) = (shard(0), shard(1));
         let (shard_says, conns) = (shard::Effects::default(), Vec::new());
-        let mut rig = Rig { replica, shard, bystander, conns, now, shard_says, replica_says: booted.effects };
+        Rig { replica, shard, bystander, conns, now, shard_says, replica_says: booted.effects }
+    }
+
+    /// A standalone server with [`CLIENTS`] clients and [`ZNODES`] znodes.
+    pub fn new() -> Rig {
+        let mut rig = Rig::empty(None);
         rig.carry_out();
         for _ in 0..CLIENTS {
             let conn = rig.connect();
@@ -98,9 +127,13 @@ impl Rig {
         rig
     }
 
+    pub fn accept(&mut self) -> ConnId {
+        self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.shard_says)
+    }
+
     /// A client with a session of its own.
     pub fn connect(&mut self) -> ConnId {
-        let conn = self.shard.on_accept("127.0.0.1:4000".parse().unwrap(), self.now, &mut self.shard_says);
+        let conn = self.accept();
         self.ask(conn, &wire::handshake());
         self.carry_out();
         conn

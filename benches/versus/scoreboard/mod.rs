@@ -1,5 +1,6 @@
 //! The figures that have goals, from one command. benches/README.md has the method.
 //!
+//!     applications  the loads of real applications on three members, at two sizes
 //!     goals      one server: ratios to the floor, instructions, memory, ten million znodes
 //!     members    three members of either server with their znodes, and YCSB's loads
 //!     latency    latency against load on those members
@@ -9,6 +10,7 @@
 //!     apache     the jars of 3.9, and the warming of its JIT
 
 pub mod apache;
+mod applications;
 mod cores;
 mod goals;
 mod latency;
@@ -25,6 +27,8 @@ use rounds::Failures;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Part {
+    /// Three members: tables, discovery, watches, a lock and 10:1, each at two sizes
+    Applications,
     /// One server: ratios, instructions, memory
     Table,
     /// One server with --large-znodes: the slowest create, and a start
@@ -67,7 +71,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         return Err("--znodes must be between 1000 and 9999999, and --large-znodes at least 1".into());
     }
     machine::require(&[])?;
-    if has_members {
+    if has_members || board.has(Part::Applications) {
         apache::require()?;
     }
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
@@ -82,6 +86,9 @@ pub fn run(options: &Options) -> Result<(), String> {
         failures.print();
         eprintln!("versus: {name} took {:.0} s", start.elapsed().as_secs_f64());
     };
+    if board.has(Part::Applications) {
+        part("applications", &|failures| applications::print(&Options { ensemble: true, ..options.clone() }, failures));
+    }
     if board.has(Part::Table) || board.has(Part::Large) {
         part("one server", &|failures| goals::print(options, failures));
     }

@@ -1,0 +1,91 @@
+//! Curator's lock: create a sequential ephemeral, list, watch the predecessor, list again, delete.
+
+use std::time::Instant;
+
+use super::{Behaviour, Clients, Reply, scrambled};
+use crate::wire::{self, op};
+
+const NO_NODE: i32 = -101;
+
+/// The digits at the end of a name.
+type Sequence = [u8; 10];
+
+pub struct Lock {
+    root: String,
+    /// By client: the path of its znode, and when it has asked for the lock.
+    tickets: Vec<(String, Instant)>,
+    ticket_count: usize,
+    last_holder: Sequence,
+    hand_overs: usize,
+}
+
+impl Lock {
+    pub fn new(root: &str, clients: usize) -> Lock {
+        let tickets = vec![(String::new(), Instant::now()); clients];
+        Lock { root: root.into(), tickets, ticket_count: 0, last_holder: [0; 10], hand_overs: 0 }
+    }
+
+    fn contend(&mut self, clients: &mut Clients, client: usize) {
+        self.ticket_count += 1;
+        let path = format!("{}/_c_{:016x}-0000-00000000000000-lock-", self.root, scrambled(self.ticket_count));
+        clients.create_ephemeral(client, &path, true);
+    }
+
+    fn on_listed(&mut self, clients: &mut Clients, client: usize, names: &[u8]) -> Result<(), String> {
+        let (path, asked) = &self.tickets[client];
+        let own: &Sequence = path.as_bytes().last_chunk().ok_or("a created path has no sequence number")?;
+        let earlier = strings(names).filter_map(|name| Some((name.last_chunk().filter(|it| *it < own)?, name)));
+        if let Some((_, name)) = earlier.max() {
+            clients.read(client, op::GET_DATA, &format!("{}/{}", self.root, String::from_utf8_lossy(name)), true);
+            return Ok(());
+        }
+        if std::mem::replace(&mut self.last_holder, *own) >= *own {
+            return Err(format!("{path} has got the lock after a later contender"));
+        }
+        clients.delete(client, path);
+        self.hand_overs += 1;
+        // The first holders do not wait for all contenders to arrive.
+        if self.hand_overs > 10 { clients.count_operation(*asked) } else { Ok(()) }
+    }
+}
+
+/// The jute strings that follow each other in `bytes`.
+fn strings(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let string;
+        (string, bytes) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        Some(string)
+    })
+}
+
+impl Behaviour for Lock {
+    const READ_BYTES: usize = wire::FRAME_BYTES_MAX;
+
+    fn begin(&mut self, clients: &mut Clients) {
+        (0..clients.count()).for_each(|client| self.contend(clients, client));
+    }
+
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+        if (reply.op, reply.error) == (op::GET_DATA, NO_NODE) {
+            self.on_event(clients, client);
+            return Ok(());
+        }
+        reply.must_succeed()?;
+        let behind_length = reply.body.get(4..).unwrap_or_default();
+        match reply.op {
+            op::CREATE => {
+                self.tickets[client] = (String::from_utf8_lossy(behind_length).into_owned(), reply.asked);
+                self.on_event(clients, client);
+            }
+            op::GET_CHILDREN => self.on_listed(clients, client, behind_length)?,
+            op::DELETE => self.contend(clients, client),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn on_event(&mut self, clients: &mut Clients, client: usize) {
+        clients.read(client, op::GET_CHILDREN, &self.root, false);
+    }
+}

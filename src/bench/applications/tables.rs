@@ -1,0 +1,84 @@
+//! ClickHouse's replicated tables, after the model of a production cluster in JDRaftKeeper/RaftKeeper #408.
+
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, RandomState};
+
+use ringkeeper_wire::base::SplitMix64;
+
+use super::{Behaviour, Clients, Reply, grow, scrambled};
+use crate::session::Session;
+use crate::wire::{Ask, op};
+
+const PARTS: usize = 1000;
+const VALUE: [u8; 97] = [b'v'; 97];
+/// A client deletes a part when it has made so many later ones.
+const YOUNG_PARTS: usize = 8;
+
+pub struct Tables {
+    parents: Vec<String>,
+    outstanding: usize,
+    /// By client, oldest first.
+    young: Vec<VecDeque<String>>,
+    rng: SplitMix64,
+}
+
+impl Tables {
+    pub fn new(root: &str, scale: usize, clients: usize, outstanding: Option<usize>) -> Tables {
+        Tables {
+            parents: (0..200 * scale).map(|table| format!("{root}/{table:036}-shard-01-replica-01-parts")).collect(),
+            outstanding: outstanding.unwrap_or(16),
+            young: vec![VecDeque::new(); clients],
+            // A kept tree has the last young parts of earlier runs.
+            rng: SplitMix64(RandomState::new().hash_one(0)),
+        }
+    }
+
+    /// The name has 41 bytes.
+    fn part(&self, number: usize) -> String {
+        format!("{}/202601_{:016x}_00000000_00000_00", self.parents[number % self.parents.len()], scrambled(number))
+    }
+
+    fn ask(&mut self, clients: &mut Clients, client: usize) {
+        let number = self.rng.below((self.parents.len() * PARTS) as u64) as usize;
+        match self.rng.below(150) {
+            0..65 => clients.read(client, op::GET_DATA, &self.part(number), false),
+            65..98 => clients.read(client, op::GET_CHILDREN2, &self.parents[number % self.parents.len()], false),
+            98..100 => clients.read(client, op::EXISTS, &self.part(number), false),
+            _ => {
+                let set = self.part(number);
+                let mut multi =
+                    clients.request(client, op::MULTI).part(&Ask::SetData { path: set.as_bytes(), data: &VALUE });
+                for _ in 0..2 {
+                    let fresh = self.rng.below(1 << 63) as usize | 1 << 63;
+                    let (path, young) = (self.part(fresh), &mut self.young[client]);
+                    multi = multi.part(&Ask::Create { path: path.as_bytes(), data: &VALUE });
+                    young.push_back(path);
+                    for old in young.drain(..young.len().saturating_sub(YOUNG_PARTS)) {
+                        multi = multi.part(&Ask::Delete { path: old.as_bytes() });
+                    }
+                }
+                multi.end_of_parts().finish();
+            }
+        }
+    }
+}
+
+impl Behaviour for Tables {
+    fn prepare(&self, session: &mut Session) -> Result<(), String> {
+        grow(session, self.parents.len(), |table| self.parents[table].clone(), b"")?;
+        grow(session, self.parents.len() * PARTS, |number| self.part(number), &VALUE)
+    }
+
+    fn begin(&mut self, clients: &mut Clients) {
+        (0..clients.count() * self.outstanding).for_each(|number| self.ask(clients, number % clients.count()));
+    }
+
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+        reply.must_succeed()?;
+        if reply.op == op::GET_CHILDREN2 && reply.count()? < PARTS {
+            return Err(format!("a table has {} parts instead of at least {PARTS}", reply.count()?));
+        }
+        self.ask(clients, client);
+        clients.count_operation(reply.asked)
+    }
+}

@@ -1,0 +1,68 @@
+//! Mass watches as in Pinot and Helix: every client watches every znode, and reads all of them again after a change.
+
+use super::{Behaviour, Clients, Reply, grow, scrambled};
+use crate::session::Session;
+use crate::wire::{Ask, op};
+
+const VALUE: [u8; 200] = [b'v'; 200];
+/// One multi changes so many znodes.
+const CHANGED: usize = 100;
+
+pub struct Watches {
+    paths: Vec<String>,
+    outstanding: usize,
+    /// By client: its next znode, and its events in this round.
+    progress: Vec<(usize, usize)>,
+    replies: usize,
+}
+
+impl Watches {
+    pub fn new(root: &str, scale: usize, clients: usize, outstanding: Option<usize>) -> Watches {
+        let paths = (0..400 * scale).map(|number| format!("{root}/Server_{:016x}_8098", scrambled(number))).collect();
+        Watches { paths, outstanding: outstanding.unwrap_or(200), progress: vec![(0, 0); clients], replies: 0 }
+    }
+
+    fn read_on(&mut self, clients: &mut Clients, client: usize, count: usize) {
+        let (next, _) = &mut self.progress[client];
+        for path in self.paths[*next..].iter().take(count) {
+            clients.read(client, op::GET_DATA, path, true);
+            *next += 1;
+        }
+    }
+}
+
+impl Behaviour for Watches {
+    fn prepare(&self, session: &mut Session) -> Result<(), String> {
+        grow(session, self.paths.len(), |number| self.paths[number].clone(), &VALUE)
+    }
+
+    fn begin(&mut self, clients: &mut Clients) {
+        (0..clients.count()).for_each(|client| self.read_on(clients, client, self.outstanding));
+    }
+
+    fn on_reply(&mut self, clients: &mut Clients, client: usize, reply: &Reply<'_>) -> Result<(), String> {
+        reply.must_succeed()?;
+        if reply.op == op::MULTI {
+            return Ok(());
+        }
+        self.read_on(clients, client, 1);
+        self.replies += 1;
+        let watch_count = clients.count() * self.paths.len();
+        let round = self.replies / watch_count;
+        if self.replies.is_multiple_of(watch_count) {
+            let changed = self.paths[round * CHANGED % self.paths.len()..][..CHANGED].iter();
+            let sets = changed.map(|path| Ask::SetData { path: path.as_bytes(), data: &VALUE });
+            sets.fold(clients.request(0, op::MULTI), |multi, set| multi.part(&set)).end_of_parts().finish();
+        }
+        // The first round only sets the watches.
+        if round > 0 { clients.count_operation(reply.asked) } else { Ok(()) }
+    }
+
+    fn on_event(&mut self, clients: &mut Clients, client: usize) {
+        self.progress[client].1 += 1;
+        if self.progress[client].1 == CHANGED {
+            self.progress[client] = (0, 0);
+            self.read_on(clients, client, self.outstanding);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The measured part of an application's run. It begins and ends with the end of an operation, so that it holds only
+//! whole ones, however long they take.
+
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+use serde_json::{Value, json};
+
+use crate::{BenchArgs, report, system, tally};
+
+pub struct Window {
+    warmup: Duration,
+    duration: Duration,
+    server_pids: Vec<u32>,
+    /// The end of the first operation. Until then the clients have been getting ready.
+    ready: Option<Instant>,
+    first: Option<Sample>,
+    latency: Histogram<u64>,
+    pub received_bytes: u64,
+    /// The report, once the window has ended.
+    pub figures: Option<Value>,
+}
+
+struct Sample {
+    at: Instant,
+    server_cpu: f64,
+    own_cpu: f64,
+}
+
+impl Window {
+    pub fn new(args: &BenchArgs) -> Window {
+        Window {
+            warmup: args.warmup(),
+            duration: args.duration(),
+            server_pids: args.server_pid.clone(),
+            ready: None,
+            first: None,
+            latency: tally::histogram(),
+            received_bytes: 0,
+            figures: None,
+        }
+    }
+
+    fn sample(&self, at: Instant) -> Result<Sample, String> {
+        let own_cpu = system::thread_cpu_seconds(system::thread_id())?;
+        Ok(Sample { at, server_cpu: system::cpu_seconds(&self.server_pids)?, own_cpu })
+    }
+
+    pub fn on_operation(&mut self, began: Instant, now: Instant) -> Result<(), String> {
+        let Some(first) = &self.first else {
+            if now - *self.ready.get_or_insert(now) >= self.warmup {
+                (self.first, self.received_bytes) = (Some(self.sample(now)?), 0);
+            }
+            return Ok(());
+        };
+        self.latency.saturating_record((now - began).as_nanos() as u64);
+        if now - first.at >= self.duration {
+            self.figures = Some(self.report(first, &self.sample(now)?)?);
+        }
+        Ok(())
+    }
+
+    fn report(&self, first: &Sample, last: &Sample) -> Result<Value, String> {
+        let (seconds, count) = ((last.at - first.at).as_secs_f64(), self.latency.len());
+        let mut value = json!({
+            "seconds": seconds,
+            "ops": count,
+            "ops_per_s": count as f64 / seconds,
+            "received_bytes_per_op": self.received_bytes as f64 / count as f64,
+            "all": report::latency_json(&self.latency, count, seconds),
+            "generator_cpu": (last.own_cpu - first.own_cpu) / seconds,
+        });
+        if !self.server_pids.is_empty() {
+            let cpu = last.server_cpu - first.server_cpu;
+            value["server_cpu"] = (cpu / seconds).into();
+            value["server_cpu_s_per_million"] = (cpu / count as f64 * 1e6).into();
+            value["server_rss"] = system::resident_bytes(&self.server_pids)?.into();
+        }
+        Ok(value)
+    }
+}
