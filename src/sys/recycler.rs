@@ -86,6 +86,12 @@ impl Kept {
         let block = Some(list.first.get()).filter(|block| !block.is_null())?;
         // SAFETY: `push` has written it, and only this list has it.
         list.first.set(unsafe { (*block).next });
+        // A block that was freed a batch ago has left the near caches.
+        // SAFETY: a prefetch of any address is harmless, and every x86-64 has the instruction.
+        #[cfg(target_arch = "x86_64")]
+        unsafe {
+            std::arch::x86_64::_mm_prefetch(list.first.get().cast(), std::arch::x86_64::_MM_HINT_T0);
+        }
         list.len.set(list.len.get().wrapping_sub(1));
         self.count.set(self.count.get().wrapping_sub(1));
         Some(block.cast())

@@ -6,6 +6,12 @@ use std::process::Command;
 
 use super::meter;
 
+const CACHES: [&str; 4] = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"];
+
+pub fn simulates_caches() -> bool {
+    std::env::var_os("RINGKEEPER_MISSES").is_some()
+}
+
 /// What one operation takes.
 pub struct Count {
     pub name: String,
@@ -22,7 +28,7 @@ pub fn count_with_callgrind() -> Result<Vec<Count>, String> {
     let profile = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("callgrind.out");
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--collect-atstart=no", "--combine-dumps=yes"])
-        .args(["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=1048576,16,64"])
+        .args(CACHES.iter().filter(|_| simulates_caches()))
         .arg(format!("--toggle-collect={}", meter::SYMBOL))
         .arg(format!("--dump-after={}", meter::SYMBOL))
         .arg(format!("--callgrind-out-file={}", profile.display()))

@@ -7,9 +7,7 @@
 //! | variable | meaning |
 //! |---|---|
 //! | `RINGKEEPER_RECORD` | writes what is counted to `expected.txt`, to be committed |
-//!
-//! The table also has the misses of a simulated last-level cache of 1 MiB, which these trees exceed as large ones exceed
-//! real caches. They are not compared.
+//! | `RINGKEEPER_MISSES` | also shows the misses of a simulated cache of 1 MiB, which these trees exceed as large ones exceed real caches |
 //!
 //! A count depends on the compiler and a little on the C library; `expected.txt` says which ones it is of. An incremental
 //! build (CARGO_INCREMENTAL=1) divides the code otherwise and takes about a tenth more.
@@ -81,7 +79,8 @@ fn judge() -> Result<String, String> {
     for Count { name, instructions: counted, misses } in &counts {
         let expected = recorded.of(name)?;
         let more = counted / expected - 1.0;
-        println!("{name:<58}{counted:>13.1}{expected:>13.1}{:>+8.1}%{misses:>14.1}", more * 100.0);
+        let misses = if calls::simulates_caches() { format!("{misses:.1}") } else { "-".into() };
+        println!("{name:<58}{counted:>13.1}{expected:>13.1}{:>+8.1}%{misses:>14}", more * 100.0);
         if counted - expected > SLACK.max(TOLERANCE * expected) {
             slower.push(format!("  {name}: {counted:.1} instead of {expected:.1}, {:+.1} %", more * 100.0));
         }

@@ -42,8 +42,9 @@ impl Burst {
     ) {
         let (start, stat) = (output.len(), node.stat());
         let data_bytes = if read.op == OpCode::GetData {
-            reply::data_and_stat(output, read.xid, self.zxid, node.data(), &stat);
-            node.znode().data_len()
+            let data = node.data();
+            reply::data_and_stat(output, read.xid, self.zxid, data, &stat);
+            data.map_or(0, <[u8]>::len)
         } else {
             reply::reply(output, read.xid, self.zxid, None, |w| w.stat(&stat));
             0
@@ -112,7 +113,7 @@ impl Shard {
             && !(is_throttled || budget.is_visit_over())
             && let Some((_, node)) = tree.get_prefetched(read.path)
             && view.may_read(&node)
-            && node.znode().data_len() < LENT_BYTES_MIN
+            && node.znode().is_smaller_than(LENT_BYTES_MIN)
             && !budget.defers(|| cost(&read, payload, &node))
         {
             budget.charge(budget::bytes(payload.len()));
@@ -168,7 +169,7 @@ impl Shard {
             && !budget.is_visit_over()
             && let Some(node) = tree.get_near(*slot, read.path)
             && view.may_read(&node)
-            && node.znode().data_len() < LENT_BYTES_MIN
+            && node.znode().is_smaller_than(LENT_BYTES_MIN)
         {
             burst.answer(&read, &node, &mut c.output, metrics, budget);
             outstanding.remove(payload.len());

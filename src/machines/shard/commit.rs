@@ -41,8 +41,8 @@ impl Shard {
             // A multi, or the end of a session, has many changes of its own.
             let changes = entry.changes.as_slice();
             for (at, change) in changes.iter().enumerate() {
-                if at % PREFETCHED == 0 && changes.len() - at >= PREFETCHED {
-                    self.tree.prefetch_changes(changes[at..][..PREFETCHED].iter());
+                if at % PREFETCHED == 0 && changes.len() - at > 3 {
+                    self.tree.prefetch_changes(changes[at..].iter().take(PREFETCHED));
                 }
                 match self.pending_reads.is_empty() {
                     true => self.apply_change(change, entry.zxid, now, out),

@@ -267,13 +267,13 @@ impl Conn {
     }
 
     /// Whether a long reply waits for the driver.
-    #[inline]
+    #[inline(always)]
     pub fn is_lending(&self) -> bool {
-        matches!(self.sliced.as_deref(), Some(Sliced::Reply(_))) && self.may_lend
+        self.sliced.as_ref().is_some_and(|sliced| self.may_lend && sliced.is_reply())
     }
 
     /// Where a frame goes that must not land before or inside an unfinished reply.
-    #[inline]
+    #[inline(always)]
     pub fn output_behind_reply(&mut self) -> &mut Vec<u8> {
         self.sliced.as_mut().and_then(|sliced| sliced.events()).unwrap_or(&mut self.output)
     }

@@ -376,6 +376,12 @@ impl Shard {
         c.replies == Replies::Local && matches!(c.queue.front(), Some(Pending::Submitted(_)))
     }
 
+    /// Whether the output holds no reply.
+    #[doc(hidden)]
+    pub fn has_only_events(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(|c| c.phase == Phase::Live && c.replies == Replies::None)
+    }
+
     /// The driver has sent some output. If the connection was paused because of it, it may be read again
     /// (`Effects::resume`).
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {

@@ -69,6 +69,11 @@ impl Sliced {
         }
     }
 
+    #[cold]
+    pub fn is_reply(&self) -> bool {
+        matches!(self, Sliced::Reply(_))
+    }
+
     /// Its memory, in bytes.
     #[inline(never)]
     pub fn memory(&self) -> usize {

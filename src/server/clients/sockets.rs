@@ -39,7 +39,7 @@ pub struct ClientSockets {
     conns: Vec<Option<Conn>>,
     /// Connections whose socket may have bytes. Each is here at most once (`Conn::queued`).
     ready: Vec<ConnId>,
-    /// Connections with much output, for which this turn had no time.
+    /// Connections with output for which this turn had no time.
     unsent: Vec<ConnId>,
     held: Held,
     /// Connections that the shard has closed, and whose sockets are still open; by token.
@@ -95,6 +95,9 @@ struct Closing {
 /// How many sockets are closed in one turn. The system calls for each take about 15 us. So if a thousand clients leave
 /// at once, the others do not wait for all of them.
 const CLOSES_PER_TURN: usize = 16;
+
+/// So many connections that have only watch events are served in one turn.
+const EVENT_SENDS_PER_TURN: usize = 128;
 
 /// Output up to this size is always sent, however much other clients get. It is enough for the replies to an ordinary
 /// client.
@@ -263,6 +266,9 @@ impl ClientSockets {
             }
         }
         out.dirty.rotate_left(fresh); // Those that have waited come first.
+        if out.dirty.len() > EVENT_SENDS_PER_TURN {
+            self.postpone_events(&mut out.dirty, machine);
+        }
         self.release_held(&mut out.dirty, now.mono);
         let (mut sent, mut lent) = (0, 0);
         // A flush may cause new output, when a paused connection is served again. The loop ends, because every round
@@ -299,6 +305,21 @@ impl ClientSockets {
             }
             self.spare = work;
         }
+    }
+
+    /// Leaves the events of a herd to later turns, so that other clients' replies do not wait for all of them.
+    fn postpone_events(&mut self, dirty: &mut Vec<ConnId>, machine: &impl ShardMachine) {
+        // Each turn looks at all that wait, so a large herd gets longer turns.
+        let mut room = EVENT_SENDS_PER_TURN.max(dirty.len() / 16);
+        dirty.retain(|&id| {
+            let Some(conn) = get(&mut self.conns, id).filter(|_| machine.has_only_events(id)) else { return true };
+            if room > 0 {
+                room -= 1;
+                return true;
+            }
+            self.unsent.extend((!std::mem::replace(&mut conn.unsent, true)).then_some(id));
+            false
+        });
     }
 
     /// Whether there is more work to do at once: output to send, sockets to close, and, if `may_read` allows to read

@@ -34,6 +34,10 @@ pub trait ShardMachine: Send + 'static {
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
     #[doc(hidden)]
+    fn has_only_events(&self, _conn: ConnId) -> bool {
+        false
+    }
+    #[doc(hidden)]
     fn allow_lending(&mut self, _conn: ConnId) {}
     #[doc(hidden)]
     fn is_lending(&self, _conn: ConnId) -> bool {
@@ -152,6 +156,9 @@ impl ShardMachine for shard::Shard {
     }
     fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
         self.output(conn)
+    }
+    fn has_only_events(&self, conn: ConnId) -> bool {
+        self.has_only_events(conn)
     }
     fn allow_lending(&mut self, conn: ConnId) {
         self.allow_lending(conn);

@@ -36,6 +36,8 @@ impl Tree {
             Txn::SetAcl { path, acl, version } => self.set_acl(path, acl, *version, changes),
             Txn::Multi(_) if txn.is_failed_multi() => Ok(()),
             Txn::Multi(ops) => {
+                self.prefetch_multi(ops);
+                changes.reserve(ops.len());
                 let mut outcome = Ok(());
                 for op in ops {
                     outcome = outcome.and(self.apply(header, op, changes));

@@ -39,7 +39,7 @@ mod loader;
 mod long_values;
 #[cfg(test)]
 mod model;
-mod names;
+pub(crate) mod names;
 mod prefetch;
 mod quota;
 mod read_point;

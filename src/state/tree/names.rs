@@ -5,7 +5,8 @@
 //! table are sorted by those bits (an ordered hash table, Amble and Knuth 1974). That ends a search for a missing path
 //! early, needs no tombstones, and makes growing one pass from front to back, cheap enough to be done in small steps.
 //!
-//! There are many small tables instead of one, so that no step stops a core for long.
+//! There are many small tables instead of one, so that no step stops a core for long. The table of watches finds its
+//! paths in the same way.
 
 use std::hint::black_box;
 
@@ -17,7 +18,7 @@ const PARTS: usize = 256;
 
 /// A path's hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct PathHash(u64);
+pub(crate) struct PathHash(u64);
 
 impl PathHash {
     #[inline]
@@ -145,9 +146,15 @@ impl Table {
 }
 
 #[derive(Clone)]
-pub(super) struct Names {
+pub(crate) struct Names {
     hash: KeyedHash,
     parts: Box<[Table; PARTS]>,
+}
+
+impl std::fmt::Debug for Names {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Names").finish_non_exhaustive()
+    }
 }
 
 impl Names {
@@ -160,11 +167,17 @@ impl Names {
         PathHash(self.hash.of_bytes(path))
     }
 
+    /// The slots whose paths may have this hash.
+    #[inline]
+    pub fn candidates(&self, hash: PathHash) -> impl Iterator<Item = u32> {
+        self.parts[hash.part()].candidates(hash)
+    }
+
     /// Builds the tables for the slots from 1 on, whose paths have these hashes, with room for `more`. Each table gets
     /// its final size at once and is filled before the next, so the writes stay in the cache.
     ///
     /// Errors: the slot of a path that is there twice.
-    pub fn fill(&mut self, slab: &Slab, hashes: &[PathHash], more: usize) -> Result<(), u32> {
+    pub(super) fn fill(&mut self, slab: &Slab, hashes: &[PathHash], more: usize) -> Result<(), u32> {
         let mut counts = [0; PARTS];
         hashes.iter().for_each(|hash| counts[hash.part()] += 1);
         let mut by_part = counts.map(Vec::with_capacity);
@@ -189,7 +202,7 @@ impl Names {
     }
 
     #[inline]
-    pub fn find(&self, slab: &Slab, hash: PathHash, path: &[u8]) -> Option<u32> {
+    pub(super) fn find(&self, slab: &Slab, hash: PathHash, path: &[u8]) -> Option<u32> {
         self.parts[hash.part()].candidates(hash).find(|slot| slab.at(*slot).znode().has_path(path))
     }
 

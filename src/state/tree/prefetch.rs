@@ -8,11 +8,12 @@ use std::cell::Cell;
 use std::hint::black_box;
 
 use ringkeeper_wire::base::path;
+use ringkeeper_wire::codec::txn::Txn;
 use smallvec::SmallVec;
 
 use super::change::Change;
 use super::names::PathHash;
-use super::slab::NIL;
+use super::slab::{NIL, Slab};
 use super::store::Tree;
 
 /// How many znodes a caller should fetch together: they must still be in a near cache when their turn comes.
@@ -78,8 +79,21 @@ impl Tree {
         in_groups(hashes, |hashes: &[PathHash]| {
             hashes.iter().for_each(|hash| self.names.prefetch(*hash));
             self.prefetched.expect(hashes.iter().filter_map(|hash| self.names.guess(*hash)));
-            self.prefetch_slots(self.prefetched.rest().iter().map(Cell::get));
+            self.slab.prefetch(self.prefetched.rest().iter().map(Cell::get));
         });
+    }
+
+    /// Fetches the znodes of a multi's operations.
+    #[doc(hidden)]
+    pub fn prefetch_multi(&self, ops: &[Txn<'_>]) {
+        if ops.len() >= FEW {
+            self.prefetch_writes(ops.iter().take(PREFETCHED).filter_map(|op| match op {
+                Txn::Create { path, .. } | Txn::Delete { path, .. } | Txn::SetData { path, .. } => {
+                    Some(path.as_bytes())
+                }
+                _ => None,
+            }));
+        }
     }
 
     /// As [`Tree::prefetch`], with what a change needs beside the znode. Where there is none, that is its parent.
@@ -100,9 +114,9 @@ impl Tree {
                 slot
             }));
             let slots = self.prefetched.rest().iter().map(Cell::get);
-            self.prefetch_slots(slots.clone());
+            self.slab.prefetch(slots.clone());
             self.prefetch_for_change(slots);
-            if parents.len() >= FEW {
+            if parents.len() > 1 {
                 self.prefetch_parents(&parents);
             }
         });
@@ -112,7 +126,7 @@ impl Tree {
     fn prefetch_parents(&self, hashes: &[PathHash]) {
         hashes.iter().for_each(|hash| self.names.prefetch(*hash));
         let mut slots: SmallVec<[u32; PREFETCHED]> = hashes.iter().filter_map(|hash| self.names.guess(*hash)).collect();
-        self.prefetch_slots(slots.iter().copied());
+        self.slab.prefetch(slots.iter().copied());
         self.prefetch_for_change(slots.iter().copied());
         slots.iter_mut().for_each(|slot| *slot = self.slab.family(self.slab.at(*slot)).first_child);
         for child in slots.iter().filter(|child| **child != NIL) {
@@ -128,7 +142,7 @@ impl Tree {
         });
         in_groups(replaced, |replaced| {
             replaced.iter().flat_map(|(node, _)| node).for_each(|node| node.prefetch());
-            self.prefetch_slots(replaced.iter().map(|(_, slot)| *slot));
+            self.slab.prefetch(replaced.iter().map(|(_, slot)| *slot));
             self.prefetch_for_change(replaced.iter().map(|(_, slot)| *slot));
         });
         self.prefetch_writes(changes.filter_map(|change| match change {
@@ -140,22 +154,24 @@ impl Tree {
     /// Fetches [`PREFETCHED`] siblings. `first` may be any slot that has been in use.
     pub(super) fn prefetch_siblings(&self, first: u32) {
         let next = |slot: &u32| Some(self.slab.at(*slot).next).filter(|next| *next != NIL);
-        self.prefetch_slots(std::iter::successors(Some(first), next));
-    }
-
-    /// For at most [`PREFETCHED`] slots.
-    #[inline]
-    fn prefetch_slots(&self, slots: impl Iterator<Item = u32>) {
-        let mut nodes = [None; PREFETCHED];
-        let count = nodes.iter_mut().zip(slots).map(|(node, slot)| *node = self.slab.at(slot).node.as_ref()).count();
-        nodes[..count].iter().flatten().for_each(|node| _ = black_box(node.czxid()));
-        nodes[..count].iter().flatten().for_each(|node| node.prefetch());
+        self.slab.prefetch(std::iter::successors(Some(first), next));
     }
 
     /// Fetches what a change of these slots reads beside their znodes.
     #[inline]
     fn prefetch_for_change(&self, slots: impl Iterator<Item = u32>) {
         slots.for_each(|slot| _ = black_box((self.slab.is_shared(slot), self.digests.part(slot))));
+    }
+}
+
+impl Slab {
+    /// For at most [`PREFETCHED`] slots.
+    #[inline]
+    pub fn prefetch(&self, slots: impl Iterator<Item = u32>) {
+        let mut nodes = [None; PREFETCHED];
+        let count = nodes.iter_mut().zip(slots).map(|(node, slot)| *node = self.at(slot).node.as_ref()).count();
+        nodes[..count].iter().flatten().for_each(|node| _ = black_box(node.czxid()));
+        nodes[..count].iter().flatten().for_each(|node| node.prefetch());
     }
 }
 

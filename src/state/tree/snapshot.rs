@@ -7,6 +7,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use ringkeeper_wire::base::Zxid;
 
+use super::prefetch::PREFETCHED;
 use super::slab::{NIL, ROOT, Slab};
 use super::store::Tree;
 use super::znode::Znode;
@@ -70,6 +71,9 @@ impl Tree {
         let walk = self.walk.as_mut().expect("no snapshot is being taken");
         let stop = walk.end.min(walk.next.saturating_add(u32::try_from(max_nodes).unwrap_or(u32::MAX)));
         for slot in walk.next..stop {
+            if slot.is_multiple_of(PREFETCHED as u32) {
+                self.slab.prefetch(slot..walk.end);
+            }
             match walk.kept.remove(&slot) {
                 Some(None) => {}
                 Some(Some((znode, pzxid, cversion))) => sink(SnapshotNode { znode: &znode, pzxid, cversion }),

@@ -303,6 +303,13 @@ impl Znode {
         self.content().len() - self.path_len()
     }
 
+    /// Whether path, data and stat take fewer bytes. That is quicker to see than the length of the data.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn is_smaller_than(&self, bytes: usize) -> bool {
+        self.0.slice.len() < bytes
+    }
+
     /// Path and data in one piece, as they lie in memory.
     #[inline]
     pub(super) fn content(&self) -> &[u8] {

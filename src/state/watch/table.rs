@@ -17,6 +17,9 @@ use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
 use ringkeeper_wire::codec::reply::EventKind;
 use smallvec::SmallVec;
 
+use crate::tree::PREFETCHED;
+use crate::tree::names::{Names, PathHash};
+
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
 
@@ -129,7 +132,7 @@ fn path_bytes(path: &str) -> usize {
 pub struct WatchTable {
     hash: KeyedHash,
     /// Places in `paths`, by path.
-    path_index: SplitIndex,
+    path_index: Names,
     paths: Vec<PathEntry>,
     free_paths: Vec<u32>,
     /// Places in `edges`, by path and watcher.
@@ -149,7 +152,7 @@ impl WatchTable {
     pub fn new(secret: HashSecret) -> WatchTable {
         WatchTable {
             hash: KeyedHash::new(secret),
-            path_index: SplitIndex::new(),
+            path_index: Names::new(secret),
             paths: Vec::new(),
             free_paths: Vec::new(),
             edge_index: SplitIndex::new(),
@@ -259,7 +262,10 @@ impl WatchTable {
             unwatched.extend(self.leave_path(edge, path, watcher, at_path).map(|hash| (hash, path)));
         }
         // In a loop of its own the processor waits for many places of the index at once.
-        unwatched.into_iter().for_each(|(hash, path)| self.path_index.remove(hash, path));
+        for some in unwatched.chunks(PREFETCHED) {
+            some.iter().for_each(|(hash, _)| self.path_index.prefetch(*hash));
+            some.iter().for_each(|(hash, path)| self.path_index.remove(*hash, *path));
+        }
     }
 
     /// How many edges wait for [`WatchTable::sweep`].
@@ -367,8 +373,8 @@ impl WatchTable {
     }
 
     fn find_path(&self, path: &str) -> Option<u32> {
-        let hash = self.hash.of_bytes(path.as_bytes());
-        self.path_index.find(hash, |at| *self.paths[*at as usize].path == *path)
+        let hash = self.path_index.hash(path.as_bytes());
+        self.path_index.candidates(hash).find(|at| *self.paths[*at as usize].path == *path)
     }
 
     fn find_edge(&self, path: u32, watcher: Watcher) -> Option<u32> {
@@ -395,8 +401,7 @@ impl WatchTable {
                 (self.paths.len() - 1) as u32
             }
         };
-        let hash = |at: &u32| self.hash.of_bytes(self.paths[*at as usize].path.as_bytes());
-        self.path_index.insert(at, hash);
+        self.path_index.insert(self.path_index.hash(path.as_bytes()), at);
         self.bytes += path_bytes(path);
         at
     }
@@ -497,28 +502,29 @@ impl WatchTable {
 
     /// Frees the edge. If that was the path's last, returns the hash under which the caller must take the path out of
     /// its index.
-    #[inline]
-    fn leave_path(&mut self, edge: u32, path: u32, watcher: Watcher, at_path: u32) -> Option<u64> {
+    #[inline(always)]
+    fn leave_path(&mut self, edge: u32, path: u32, watcher: Watcher, at_path: u32) -> Option<PathHash> {
         self.free_edges.push(edge);
         self.bytes -= EDGE_BYTES;
         let entry = &mut self.paths[path as usize];
-        entry.edges.swap_remove(at_path as usize);
+        let moved = entry.edges.pop().expect("the edge is in its path's list");
         if at_path > 0 {
             self.edge_index.remove(self.hash.of(&(path, watcher)), edge);
         }
-        if let Some(&moved) = entry.edges.get(at_path as usize) {
+        if moved != edge {
+            entry.edges[at_path as usize] = moved;
             self.edges[moved as usize].at_path = at_path;
             if at_path == 0 {
                 self.edge_index.remove(self.hash.of(&(path, self.edges[moved as usize].watcher)), moved);
             }
         }
-        if !entry.edges.is_empty() {
+        if at_path > 0 || moved != edge {
             return None;
         }
         let gone = std::mem::take(entry);
         self.bytes -= path_bytes(&gone.path);
         self.free_paths.push(path);
-        Some(self.hash.of_bytes(gone.path.as_bytes()))
+        Some(self.path_index.hash(gone.path.as_bytes()))
     }
 }
 

@@ -31,7 +31,7 @@ impl Core {
         }
         let header = self.next_header(submit.session, submit.xid, now.wall);
         self.tree.savepoint();
-        let mut changes = Changes::new();
+        let mut changes = Changes::with_capacity(ops.len());
         let mut slots = Vec::with_capacity(64 * ops.len());
         let mut txns = Vec::with_capacity(ops.len());
         // The size is checked after each operation: its transaction may be many times longer than its request.
@@ -122,6 +122,8 @@ impl Core {
             }
             _ => None,
         });
+        self.tree.prefetch_multi(ops);
+        changes.reserve(ops.len());
         match failed {
             Some((at, code)) => {
                 let known = refusal.filter(|_| code == ErrorCode::SessionExpired);

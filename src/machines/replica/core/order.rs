@@ -10,10 +10,11 @@ use std::sync::Arc;
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
 use ringkeeper_state::prep::{Prep, RemovalRoom};
+use ringkeeper_state::tree::PREFETCHED;
 use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::Request;
+use ringkeeper_wire::codec::request::{MultiOp, Request};
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
@@ -53,9 +54,7 @@ impl Core {
                 self.close_session(submit.session, submit.xid, now);
                 self.writers.on_ordered(submit.session, self.last_proposed, &submit.ids, &self.settings.rules.auth);
             }
-            Request::Multi(ops) => self.propose_multi(submit, &ops, ephemerals, now, |prep, op, txns| {
-                prep.prepare_op(op).map(|txn| txns.push(txn))
-            }),
+            Request::Multi(ops) => self.order_multi(submit, &ops, ephemerals, now),
             // A standalone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
             Request::Reconfig(_) if self.settings.reconfig_enabled => {
                 self.refuse(submit, ErrorCode::Unimplemented, now)
@@ -74,6 +73,19 @@ impl Core {
                 }
             }
         }
+    }
+
+    #[inline(never)]
+    fn order_multi(&mut self, submit: &Submit, ops: &[MultiOp<'_>], ephemerals: Result<(), ErrorCode>, now: Now) {
+        self.tree.prefetch(ops.iter().take(PREFETCHED).map(|op| match op {
+            MultiOp::Create(create) => create.path.as_bytes(),
+            MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
+                path.as_bytes()
+            }
+        }));
+        self.propose_multi(submit, ops, ephemerals, now, |prep, op, txns| {
+            prep.prepare_op(op).map(|txn| txns.push(txn))
+        });
     }
 
     /// A multi that ZooKeeper cannot decode. It may have Keeper's operations.
