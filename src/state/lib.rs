@@ -6,6 +6,7 @@
 pub mod journal;
 pub mod listings;
 pub mod mail;
+mod names;
 pub mod prep;
 pub mod session;
 pub mod snapshot;

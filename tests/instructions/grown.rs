@@ -43,14 +43,20 @@ pub fn count() {
     let (rig, end) = (&mut Rig::new(), PARENTS * CHILDREN);
     write_all(rig, &Vec::from_iter((0..PARENTS).map(|number| create(1, &parent(number), &[7; 45 * CHILDREN]))));
     write_all(rig, &Vec::from_iter((0..end).map(|number| create(1, &child(number), &DATA))));
+    let young = 2 * end..2 * end + 4 * CLIENTS;
+    let creates = || young.clone().map(|number| create(1, &child(number), &DATA));
+    let deletes = || young.clone().map(|number| delete(1, &child(number)));
+    // Tables grow to their size.
+    write_all(rig, &Vec::from_iter(creates().chain(deletes())));
+    count_writes(rig, "create below a grown parent", creates());
+    count_writes(rig, "delete below a grown parent", deletes());
     count_reads(rig, "first listing of 45 kB", OpCode::GetChildren2);
     count_reads(rig, "getData of 45 kB", OpCode::GetData);
     count_reads(rig, "listing of 45 kB", OpCode::GetChildren2);
     write_all(rig, &Vec::from_iter((end..end + PARENTS).map(|number| create(1, &child(number), &DATA))));
     count_reads(rig, "listing of 45 kB after a change", OpCode::GetChildren2);
-    let young = 2 * end..2 * end + 4 * CLIENTS;
-    count_writes(rig, "create below a listed parent", young.clone().map(|number| create(1, &child(number), &DATA)));
-    count_writes(rig, "delete below a listed parent", young.clone().map(|number| delete(1, &child(number))));
+    count_writes(rig, "create below a listed parent", creates());
+    count_writes(rig, "delete below a listed parent", deletes());
     let five = |number| {
         let (one, other, old) = (child(number), child(number + 7), child(number * 31 % end));
         let creates = [create(1, &one, &DATA), create(1, &other, &DATA)];

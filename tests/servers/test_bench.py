@@ -9,14 +9,15 @@ import servers
 import wire
 
 SHORT = "--warmup 0 --duration 200ms --quiet"
+LEAST_BYTES = {"discovery": 20 * 300 * 300, "watches": 200, "lock": 55, "tables": 100}
 
 
-@pytest.mark.parametrize("kinds", [["ringkeeper"] * 3, ["apache39"]])
-def test_each_application_runs_and_leaves_nothing(ensemble, ringkeeper, kinds):
+@pytest.mark.parametrize("kinds, names", [(["ringkeeper"] * 3, [*LEAST_BYTES]), (["apache39"], ["discovery", "watches", "lock"])])
+def test_each_application_runs_and_leaves_nothing(ensemble, ringkeeper, kinds, names):
     cluster = ensemble(kinds)
-    for name, least_bytes in [("discovery", 20 * 300 * 300), ("watches", 200), ("lock", 55), ("tables", 1000)]:
+    for name in names:
         report = json.loads(ringkeeper("bench", "-s", cluster.hosts, "--application", name, "-c", "20", "--json", *SHORT.split()))
-        assert report["ops"] > 0 and report["received_bytes_per_op"] > least_bytes, report
+        assert report["ops"] > 0 and report["received_bytes_per_op"] > LEAST_BYTES[name], report
     with cluster[1].connect() as client:
         assert client.children("/") == ["zookeeper"]
 

@@ -9,6 +9,7 @@ use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 
 /// The memory of a piece beside its two vectors' content.
 const PIECE_OVERHEAD: usize = 128;
+const CACHE_LINE: usize = 64;
 
 /// Names that follow each other. Never empty while it is in a list.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +42,8 @@ impl NamePiece {
     }
 
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
+        // Memory delivers a piece in order faster than the few places that a search jumps to. A listing follows anyway.
+        std::hint::black_box(self.bytes.iter().step_by(CACHE_LINE).fold(0, |all, byte| all | byte));
         self.starts.binary_search_by(|start| self.name_from(*start).cmp(name))
     }
 

@@ -1,3 +1,5 @@
+//! The sorted names against the tree, on shards that follow one replica.
+
 use ringkeeper_wire::base::{SessionId, SplitMix64, WallMs, Xid};
 use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};

@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 
 use super::acl_table::InternedAcl;
 use super::change::Change;
-use super::names::PathHash;
 use super::slab::{Family, NIL, ROOT, Slot};
 use super::store::Tree;
 use super::znode::{AclId, Znode, ZnodeKind};
+use crate::names::PathHash;
 
 /// How to take one edit back.
 enum UndoStep {

@@ -5,11 +5,11 @@ use std::fmt;
 use ringkeeper_wire::base::{AclList, Zxid, path};
 
 use super::acl_table::InternedAcl;
-use super::names::PathHash;
 use super::slab::{NIL, ROOT, Slot};
 use super::store::Tree;
 use super::znode::{AclId, TreeRules, Znode, looks_like_ttl};
 use super::{digest, quota};
+use crate::names::PathHash;
 
 /// Collects znodes; they are put in their places by [`TreeLoader::finish`].
 pub struct TreeLoader {
@@ -105,7 +105,7 @@ impl TreeLoader {
             return Err(fault);
         }
         let more = more.min(EXPECTED_MAX * hashes.len());
-        let named = tree.names.fill(&tree.slab, &hashes, more);
+        let named = tree.names.fill(|slot| tree.slab.at(slot).znode().path_bytes(), &hashes, more);
         named.map_err(|slot| LoadError::Duplicate(tree.slab.at(slot).znode().path().into()))?;
         drop(hashes);
         let (node, pzxid, cversion) = root.ok_or(LoadError::NoRoot)?;

@@ -7,7 +7,7 @@
 //! | file | what |
 //! |---|---|
 //! | `znode` | one version of one znode; what its stored owner means |
-//! | `slab`, `names` | the index: slots threaded into lists of children, and paths to slots |
+//! | `slab` | the index: slots threaded into lists of children; `crate::names` leads from paths to slots |
 //! | `store` | [`Tree`] and its reads |
 //! | `edit` | the few ways the index changes, each undoable and seen by an open snapshot |
 //! | `apply`, `change` | from a transaction to its changes; how a shard's tree follows them |
@@ -39,7 +39,6 @@ mod loader;
 mod long_values;
 #[cfg(test)]
 mod model;
-pub(crate) mod names;
 mod prefetch;
 mod quota;
 mod read_point;

@@ -12,9 +12,9 @@ use ringkeeper_wire::codec::txn::Txn;
 use smallvec::SmallVec;
 
 use super::change::Change;
-use super::names::PathHash;
 use super::slab::{NIL, Slab};
 use super::store::Tree;
+use crate::names::PathHash;
 
 /// How many znodes a caller should fetch together: they must still be in a near cache when their turn comes.
 pub const PREFETCHED: usize = 64;

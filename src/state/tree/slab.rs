@@ -12,9 +12,8 @@ use ringkeeper_wire::base::Zxid;
 use triomphe::Arc;
 
 use super::znode::Znode;
+pub(super) use crate::names::NIL;
 
-/// No slot.
-pub(super) const NIL: u32 = u32::MAX;
 /// The root's slot.
 pub(super) const ROOT: u32 = 0;
 

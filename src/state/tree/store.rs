@@ -9,11 +9,11 @@ use super::acl_table::AclTable;
 use super::digest::Digests;
 use super::edit::Undo;
 use super::long_values::LongValues;
-use super::names::{Names, PathHash};
 use super::prefetch::Prefetched;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
 use super::snapshot::SnapshotWalk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
+use crate::names::{Names, PathHash};
 
 /// One core's index over the shared znodes. ZK: DataTree.
 pub struct Tree {
@@ -127,7 +127,7 @@ impl Tree {
     }
 
     pub(super) fn find(&self, path: &[u8], hash: PathHash) -> Option<u32> {
-        self.look_up(&self.found, path, || self.names.find(&self.slab, hash, path))
+        self.look_up(&self.found, path, || self.search_hashed(hash, path))
     }
 
     /// Tries the slot in `found` before it begins a `search`. "" is the root too.
@@ -149,7 +149,12 @@ impl Tree {
 
     #[inline(never)]
     fn search(&self, path: &[u8]) -> Option<u32> {
-        self.names.find(&self.slab, self.names.hash(path), path)
+        self.search_hashed(self.names.hash(path), path)
+    }
+
+    #[inline]
+    fn search_hashed(&self, hash: PathHash, path: &[u8]) -> Option<u32> {
+        self.names.candidates(hash).find(|slot| self.slab.at(*slot).znode().has_path(path))
     }
 
     /// The slot of a path; "" is the root too.

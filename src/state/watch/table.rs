@@ -17,8 +17,7 @@ use ringkeeper_wire::base::{HashSecret, KeyedHash, path};
 use ringkeeper_wire::codec::reply::EventKind;
 use smallvec::SmallVec;
 
-use crate::tree::PREFETCHED;
-use crate::tree::names::{Names, PathHash};
+use crate::names::{Names, PathHash};
 
 /// A connection that watches paths: its slot in the shard.
 pub type Watcher = u32;
@@ -254,6 +253,7 @@ impl WatchTable {
     }
 
     fn remove_forgotten(&mut self, count: usize) {
+        const PREFETCHED: usize = 64;
         let mut unwatched = Vec::with_capacity(count);
         for _ in 0..count {
             let edge = self.forgotten.pop().expect("counted by the caller");

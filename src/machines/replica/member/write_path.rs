@@ -223,10 +223,7 @@ impl Member {
         let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, is_doubted, are_moves_logged);
         let Following { learner, sync, .. } = self.role.following();
         let is_advice = || {
-            // Where the driver keeps no identity, ringkeepers have no stamp either.
-            let seems_foreign =
-                self.voting.credentials.keeps_identity() && self.voting.mesh().is_unstamped(learner.leader());
-            learner.leader_lacks_leases() || learner.terms().is_none() && seems_foreign
+            learner.leader_lacks_leases() || learner.terms().is_none() && self.voting.seems_foreign(learner.leader())
         };
         match sync.check_digest(zxid, digest, is_advice, core, cx.now.mono) {
             DigestCheck::Agrees => {}

@@ -106,6 +106,23 @@ fn a_follower_returns_with_outstanding_proposals() {
 }
 
 #[test]
+fn a_learner_loses_its_leader_again_before_it_has_a_lease() {
+    for place in [2, 3] {
+        let plan = Plan { votes: vec![true, true, true, false], ..calm() };
+        scenario(&plan, "a leader is lost before its first lease", Invariant(62), |s| {
+            let members: [usize; 4] = s.roles();
+            let (leader, learner) = (members[0], members[place]);
+            s.connect_to(learner)?;
+            s.wait(3_000)?;
+            s.reset_link(learner, leader)?;
+            s.until("the learner is up to date again", |s| s.serves(learner))?;
+            s.stop(leader);
+            s.within(1_000, 62, |s| s.write(b"on the same connection"))
+        });
+    }
+}
+
+#[test]
 fn a_follower_sleeps_through_two_elections() {
     scenario(&Plan { votes: vec![true; 5], ..calm() }, "clients are held for any later epoch", Invariant(62), |s| {
         let [.., sleeper] = s.roles::<5>();

@@ -280,6 +280,8 @@ impl Member {
         if !self.leads() && !self.is_in_epoch() || self.holds_clients() {
             return;
         }
+        // Every voter that can order Keeper's writes also logs moves.
+        let all_log_moves = !self.keeper_writes.voters().is_empty();
         let (lost, can_hold, can_return) = match &self.role {
             Role::Following(following) => {
                 cx.core.sessions.forget_remote_owners();
@@ -289,7 +291,12 @@ impl Member {
                 let can_return = following.learner.terms().is_some_and(|terms| terms.takes_back)
                     && (0..i64::MAX).contains(&self.settings.me.0)
                     && !self.forwarding.has_reconfig();
-                (following.epoch(), following.are_moves_logged() && !has_master, can_return)
+                let logs_moves = following.are_moves_logged()
+                    || !following.has_lease
+                        && all_log_moves
+                        && !self.voting.seems_foreign(following.leader())
+                        && mark("a leader is lost before its first lease");
+                (following.epoch(), logs_moves && !has_master, can_return)
             }
             _ => {
                 let is_busy = self.stalls.is_stalled()
@@ -306,8 +313,7 @@ impl Member {
         if can_hold && !self.clients.is_shutting_down() {
             cx.core.sessions.forget_remote_owners();
             let first = if can_return && mark("clients are held for the same epoch") { lost } else { lost.next() };
-            // Every voter that can order Keeper's writes also logs moves.
-            let can_skip = !self.keeper_writes.voters().is_empty() && mark("clients are held for any later epoch");
+            let can_skip = all_log_moves && mark("clients are held for any later epoch");
             let last = if can_skip { Epoch(i64::MAX) } else { lost.next() };
             // Invariant 38.
             let latest = self.leases.led().plus_ms(self.settings.sync_ms());

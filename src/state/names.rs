@@ -12,7 +12,8 @@ use std::hint::black_box;
 
 use ringkeeper_wire::base::{HashSecret, KeyedHash};
 
-use super::slab::{NIL, Slab};
+/// No slot.
+pub const NIL: u32 = u32::MAX;
 
 const PARTS: usize = 256;
 
@@ -177,12 +178,11 @@ impl Names {
     /// its final size at once and is filled before the next, so the writes stay in the cache.
     ///
     /// Errors: the slot of a path that is there twice.
-    pub(super) fn fill(&mut self, slab: &Slab, hashes: &[PathHash], more: usize) -> Result<(), u32> {
+    pub fn fill<'a>(&mut self, path_of: impl Fn(u32) -> &'a [u8], hashes: &[PathHash], more: usize) -> Result<(), u32> {
         let mut counts = [0; PARTS];
         hashes.iter().for_each(|hash| counts[hash.part()] += 1);
         let mut by_part = counts.map(Vec::with_capacity);
         (1..).zip(hashes).for_each(|(slot, hash)| by_part[hash.part()].push(hash.entry(slot)));
-        let path_of = |slot: u32| slab.at(slot).znode().path_bytes();
         for (part, entries) in self.parts.iter_mut().zip(by_part) {
             // With an eighth to spare, so that not all tables grow at the first creations.
             part.reserve(entries.len() + (entries.len() / 8).max(more.div_ceil(PARTS)));
@@ -199,11 +199,6 @@ impl Names {
     /// Memory taken, in bytes.
     pub fn memory(&self) -> usize {
         self.parts.iter().map(|part| size_of_val(part) + part.places.capacity() * size_of::<Entry>()).sum()
-    }
-
-    #[inline]
-    pub(super) fn find(&self, slab: &Slab, hash: PathHash, path: &[u8]) -> Option<u32> {
-        self.parts[hash.part()].candidates(hash).find(|slot| slab.at(*slot).znode().has_path(path))
     }
 
     /// Fetches the place where a search for this hash begins, and the next few, which [`Names::insert`] may move.
