@@ -1,5 +1,5 @@
-//! Very long replies: the names of a million children or ephemerals. They are written in slices, and other clients are
-//! served in between.
+//! Very long replies: a million ephemerals, or children whose sorted names have no room. They are written in slices,
+//! and other clients are served in between.
 //!
 //! The client sees no difference. The list shows one moment. The answers to its next requests, and the events of later
 //! changes, come behind the list.
