@@ -146,7 +146,11 @@ impl Shard {
 
     /// The memory that this shard's clients take, in bytes.
     pub(super) fn client_memory(&self) -> usize {
-        self.conns.memory() + self.outstanding.bytes + self.watches.bytes() + self.word_requests.bytes
+        self.conns.memory()
+            + self.outstanding.bytes
+            + self.watches.bytes()
+            + self.word_requests.bytes
+            + self.shared_bodies.bytes()
     }
 
     /// While all clients together take too much memory, drops the names of listed parents, then closes the callers of
@@ -167,7 +171,8 @@ impl Shard {
         self.conns.trim();
         while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
         while self.client_memory() > self.allowance.memory_bytes && self.drop_largest_read(PIECE_BYTES, now, out) {}
-        let taken = |c: &Conn| (c.memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
+        let taken =
+            |c: &Conn| (c.memory() + c.shared_memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
         let mut by_size: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
         by_size.sort_unstable_by_key(|(bytes, _)| *bytes);
         while self.client_memory() > self.allowance.memory_bytes

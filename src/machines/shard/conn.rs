@@ -253,6 +253,14 @@ impl Conn {
         self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced + oversized
     }
 
+    /// Its part of a reply's body that it shares with others; see `shared_bodies.rs`.
+    pub fn shared_memory(&self) -> usize {
+        match self.sliced.as_deref() {
+            Some(Sliced::Reply(reply)) => reply.rest.shared.as_ref().map_or(0, |body| body.share()),
+            _ => 0,
+        }
+    }
+
     /// Whether its memory has changed since it was last counted.
     #[inline]
     pub fn needs_recount(&self) -> bool {

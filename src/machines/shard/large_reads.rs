@@ -15,6 +15,7 @@ use super::budget::{self, Cost, ENTRY, SORTING};
 use super::lending::LENT_BYTES_MIN;
 use super::long_reply::{LongReply, Pieces};
 use super::serve::{RequestMeta, View, children, count_read, key};
+use super::shared_bodies::Version;
 use super::slices::{ListReply, PartialReply, Sliced};
 use super::{Effects, Shard};
 
@@ -140,6 +141,9 @@ impl Shard {
         let mut body = Pieces::default();
         budget.charge(budget::bytes(body.names(names)));
         stat.iter().for_each(|stat| body.writer().stat(stat));
+        let last_piece = names.pieces().last().map_or(0, |piece| piece.bytes().as_ptr().addr());
+        body.shared =
+            Some(self.shared_bodies.hold(&path, Version::Children { pzxid: parent.pzxid(), last_piece }, body.len()));
         Ok(Outcome::Long(body))
     }
 
@@ -153,8 +157,12 @@ impl Shard {
         out: &mut Effects,
     ) -> Option<Sliced> {
         let (node, mut body) = (self.tree.get(path).expect("the caller has found it"), Pieces::default());
-        body.value(node.znode());
+        let copied = body.value(node.znode());
         body.writer().stat(&node.stat());
+        // A value that is shorter than its path is copied.
+        let version =
+            (copied == 0).then(|| Version::Value { mzxid: node.znode().mzxid(), aversion: node.znode().aversion() });
+        body.shared = version.map(|version| self.shared_bodies.hold(path, version, body.len()));
         self.answer_in_pieces(conn, meta, body, now, out)
     }
 

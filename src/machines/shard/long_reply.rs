@@ -10,6 +10,8 @@ use ringkeeper_wire::base::{ErrorCode, Xid, Zxid};
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::{Writer, reply};
 
+use super::shared_bodies::SharedBody;
+
 /// About so many bytes are allocated together, and given to a connection in one slice.
 pub const PIECE_BYTES: usize = 256 << 10;
 
@@ -40,6 +42,8 @@ pub struct Pieces {
     /// The bytes of the first piece that have been moved out.
     moved: usize,
     open: Vec<u8>,
+    /// The closed pieces are counted here, and not for this reply alone.
+    pub shared: Option<Arc<SharedBody>>,
 }
 
 impl From<Vec<u8>> for Pieces {
@@ -163,7 +167,9 @@ pub struct LongReply {
 
 impl LongReply {
     pub fn memory(&self) -> usize {
-        self.rest.len() + self.events.capacity()
+        let Pieces { closed, closed_bytes, open, shared, .. } = &self.rest;
+        let own = if shared.is_some() { closed.capacity() * size_of::<Piece>() } else { *closed_bytes };
+        own + open.len() + self.events.capacity()
     }
 
     /// Gives `output` the next piece. Returns the reply if it has more.

@@ -43,6 +43,7 @@ mod report;
 mod sasl;
 mod serve;
 mod settings;
+mod shared_bodies;
 mod slices;
 mod slow;
 mod throttle;
@@ -83,6 +84,7 @@ use ringkeeper_state::watch::{WatchTable, Watcher};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SplitMix64, Throttle, Xid, Zxid, limits};
 pub use sasl::{Authenticator, Login};
 pub use settings::Settings;
+use shared_bodies::SharedBodies;
 pub use throttle::{ConnectionThrottle, TokenBucket};
 pub use tls::SecureNews;
 pub use watch_list::WatchList;
@@ -112,6 +114,7 @@ pub struct Shard {
     word_requests: WordRequests,
     barriers: Barriers,
     listings: Listings,
+    shared_bodies: SharedBodies,
     keeper_requests: KeeperRequests,
     /// Every voter could order Keeper's writes.
     has_keeper_writes: bool,
@@ -202,6 +205,7 @@ impl Shard {
             barriers: Barriers::default(),
             listings: Listings::new(tree.rules().secret, allowance.for_listings(0)),
             allowance,
+            shared_bodies: SharedBodies::default(),
             keeper_requests: KeeperRequests::new(),
             has_keeper_writes: false,
             withheld_flags: KeeperFlags::default(),
@@ -346,6 +350,7 @@ impl Shard {
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.tick_lease(now, out);
         self.drop_retired_trees();
+        self.shared_bodies.forget_unused();
         self.report_touches(now.mono, out);
         self.sweep(now, out);
         self.ask_for_waiting_surveys(now, out);

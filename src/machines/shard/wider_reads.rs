@@ -263,7 +263,9 @@ impl Shard {
                     && now.mono.millis_since(c.last_active) >= limits::LINGER_MS
             }
         };
-        let Some(conn) = self.conns.iter().filter(gives_way).max_by_key(|c| c.memory()).map(|c| c.id) else {
+        let Some(conn) =
+            self.conns.iter().filter(gives_way).max_by_key(|c| c.memory() + c.shared_memory()).map(|c| c.id)
+        else {
             return false;
         };
         if let Some(Sliced::Read(read)) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()).map(|it| *it) {

@@ -5,7 +5,7 @@ use ringkeeper_wire::base::{ConnId, SessionId, SplitMix64};
 use super::rig::*;
 
 fn with_large_znode(lends: bool) -> (Rig, ConnId) {
-    let mut rig = Rig::new();
+    let mut rig = Rig::with(|it| it.allowance.memory_bytes = 2 << 20);
     rig.commit(&create("/a", &Vec::from_iter((0..70_000).map(|at| (at % 251) as u8))));
     (0..200).for_each(|number| rig.commit(&create(&format!("/a/{number:0300}"), b"")));
     rig.commit(&create("/b", b""));
@@ -77,4 +77,23 @@ fn a_client_that_leaves_a_lent_reply_unread_is_closed() {
         rig.tick();
     }
     assert!(rig.is_closed(conn));
+}
+
+#[test]
+fn a_herd_counts_one_body_and_each_old_version_counts_for_its_reader() {
+    let (mut rig, modest) = with_large_znode(true);
+    let ask = |rig: &mut Rig, request: &[u8]| {
+        let conn = rig.connect();
+        rig.shard.allow_lending(conn);
+        rig.send(conn, request);
+        conn
+    };
+    let herd = Vec::from_iter((0..200).map(|at| ask(&mut rig, &[get_data, children][at % 2](1, "/a", false))));
+    assert!((130_000..400_000).contains(&rig.shard.client_memory()) && rig.out.close.is_empty());
+    for version in 1..50 {
+        rig.commit(&set_data("/a", &[0; 100_000], version));
+        ask(&mut rig, &get_data(1, "/a", false));
+    }
+    assert!(rig.out.close.len() > 25 && rig.shard.client_memory() <= 2 << 20);
+    assert!(herd.into_iter().chain([modest]).all(|conn| !rig.is_closed(conn)));
 }
