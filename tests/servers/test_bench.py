@@ -49,3 +49,13 @@ def test_a_login_opens_a_closed_parent_and_an_existing_root_stays(ensemble, ring
         with pytest.raises(AssertionError, match="NodeExists"):
             ringkeeper(*command, "/closed", "--user", "ann")
         assert client.children("/closed") == ["kept"]
+
+
+def test_the_login_of_a_variable_or_a_profile_is_left_out(ensemble, ringkeeper, monkeypatch, tmp_path):
+    cluster = ensemble(1)
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    ringkeeper("profile", "set", "own", "--server", cluster.hosts, "--user", "ann")
+    assert "operations/s" in ringkeeper("bench", "--profile", "own", "-c", "2", *SHORT.split())
+    for name, value in {"USER": "ann", "LOGIN": "sasl", "PASSWORD_FILE": "missing"}.items():
+        monkeypatch.setenv(f"RINGKEEPER_{name}", value)
+    assert "operations/s" in ringkeeper("bench", "-s", cluster.hosts, "-c", "2", *SHORT.split())

@@ -15,6 +15,8 @@ use crate::cli::Cli;
 const VARIABLE: &str = "RINGKEEPER_PROFILE";
 /// Its load goes only where the command line says: it takes neither the variable nor the default profile.
 const BENCH: &str = "bench";
+/// `bench` takes these keys from its command line alone: a login that is set up for other commands must not change a run.
+const LOGIN_KEYS: [&str; 5] = ["user", "password-file", "login", "keytab", "server-principal"];
 
 /// The command line, with `--profile` on every command that connects.
 pub fn command() -> Command {
@@ -25,8 +27,11 @@ pub fn command() -> Command {
         let flag = Arg::new("profile").long("profile").global(true).value_name("NAME").help_heading("Connection");
         let flag =
             flag.help("Take servers, stores, login and admin port from this profile; see `ringkeeper help profiles`");
-        let flag = if command.get_name() == BENCH { flag } else { flag.env(VARIABLE) };
-        command.arg(flag)
+        if command.get_name() != BENCH {
+            return command.arg(flag.env(VARIABLE));
+        }
+        let is_login = |arg: &Arg| arg.get_long().is_some_and(|name| LOGIN_KEYS.contains(&name));
+        command.arg(flag).mut_args(|arg| if is_login(&arg) { arg.env(None) } else { arg })
     })
 }
 
@@ -109,6 +114,9 @@ impl Given {
 
     /// Whether nothing that is given takes its place.
     fn leaves(&self, entry: &Entry, profile: &Profile) -> bool {
+        if self.is_bench && LOGIN_KEYS.contains(&entry.key.name) {
+            return false;
+        }
         let is_replaced =
             |name| self.value(name).is_some_and(|it| profile.entry(name).is_some_and(|own| own.value != it));
         let has_password = entry.key.name == "password-file" && env::var_os("RINGKEEPER_PASSWORD").is_some();
