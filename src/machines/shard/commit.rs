@@ -4,7 +4,7 @@
 use ringkeeper_state::mail::metrics::{Advanced, Counter};
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
 use ringkeeper_state::tree::{Change, PREFETCHED, Znode, ZnodeKind};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, SessionId, ShardId, Xid, Zxid, limits, path};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, SessionId, ShardId, Xid, Zxid, path};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{self, ConnectResponse, EventKind};
 use ringkeeper_wire::codec::request::RequestHeader;
@@ -259,7 +259,7 @@ impl Shard {
             if c.has_nothing_to_serve() {
                 return;
             }
-            if c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || c.is_lending() {
+            if c.waits_for_reader() {
                 self.blocked.insert(conn);
                 return;
             }

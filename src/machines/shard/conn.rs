@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use ringkeeper_auth::sasl::Progress;
 use ringkeeper_state::mail::metrics::Summary;
-use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs};
+use ringkeeper_wire::base::{AuthIds, ConnId, Id, Instant, Now, SessionId, WallMs, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::ConnectResponse;
 use ringkeeper_wire::codec::wide::WideXids;
@@ -278,6 +278,18 @@ impl Conn {
     #[inline(always)]
     pub fn is_lending(&self) -> bool {
         self.sliced.as_ref().is_some_and(|sliced| self.may_lend && sliced.is_reply())
+    }
+
+    /// Whether there are bytes to send, in the output or lent.
+    #[inline(always)]
+    pub fn has_unsent(&self) -> bool {
+        !self.output.is_empty() || self.is_lending()
+    }
+
+    /// Whether the client must read before more of its requests are served.
+    #[inline(always)]
+    pub fn waits_for_reader(&self) -> bool {
+        self.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || self.is_lending()
     }
 
     /// Where a frame goes that must not land before or inside an unfinished reply.

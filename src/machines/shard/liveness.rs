@@ -5,7 +5,7 @@
 //! turns away.
 
 use ringkeeper_state::mail::{Lease, ToReplica};
-use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId, limits};
+use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId};
 
 use super::conn::{Conn, Phase};
 use super::{Close, Effects, Shard};
@@ -115,7 +115,7 @@ impl Shard {
     fn touch_paused(&mut self, now: Instant) {
         for slot in self.paused.clone() {
             let Some(c) = self.conns.in_slot(slot) else { continue };
-            let is_stuck = c.output.len() >= limits::CONN_OUTPUT_PAUSE_BYTES || c.is_lending();
+            let is_stuck = c.waits_for_reader();
             if c.phase != Phase::Live || (is_stuck && c.last_active.plus_ms(Self::TICK_MS) < now) {
                 continue;
             }
@@ -142,7 +142,7 @@ impl Shard {
                 "closing a client's connection: its session may expire without this server's knowing"
             );
         }
-        let has_output = !c.output.is_empty();
+        let has_output = c.has_unsent();
         self.disconnect(Close { conn, abort: has_output }, out);
         true
     }

@@ -395,7 +395,7 @@ impl Shard {
         if let Some(wide) = c.extras.wide() {
             wide.on_sent(c.output.len());
         }
-        if !c.output.is_empty() || c.is_lending() {
+        if c.has_unsent() {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.conns.free(conn);

@@ -108,8 +108,7 @@ impl Shard {
         ConnReport {
             peer: c.peer,
             is_secure: c.tls.on_secure_port,
-            interest_ops: if self.may_read(c) { READ } else { 0 }
-                | if c.output.is_empty() && !c.is_lending() { 0 } else { WRITE },
+            interest_ops: if self.may_read(c) { READ } else { 0 } | if c.has_unsent() { WRITE } else { 0 },
             queued_count: c.queue.len() as u64,
             received_count: c.stats.received,
             sent_count: c.stats.sent,

@@ -106,7 +106,8 @@ fn an_index_follows_the_changes_that_come_while_it_is_built_and_goes_when_it_is_
     assert_eq!(page(&mut rig, conn).unwrap(), ["001", "0011", "002"]);
     ask_for_page(&mut rig, conn, "097");
     assert_eq!(page(&mut rig, conn).unwrap(), ["098"]);
-    assert!(rig.shard.listings.memory() > 99 * 11);
+    let (parent, names, pieces) = (512 + 2, (99 * 11 + 1) / 4 * 5, 50 * 128);
+    assert_eq!(rig.shard.listings.memory(), parent + names + pieces);
     rig.pass_ms(601_000);
     rig.tick();
     rig.end_turn();
@@ -115,7 +116,7 @@ fn an_index_follows_the_changes_that_come_while_it_is_built_and_goes_when_it_is_
 
 #[test]
 fn an_index_that_does_not_fit_is_refused_before_or_while_it_is_built() {
-    for memory_bytes in [10_000, 49_000] {
+    for memory_bytes in [10_000, 40_000, 49_000] {
         let (mut rig, conn) = with_children(500, memory_bytes);
         ask_for_page(&mut rig, conn, "");
         assert_eq!(page(&mut rig, conn), Err(ErrorCode::QuotaExceeded.code()));

@@ -122,3 +122,17 @@ fn a_login_that_is_answered_is_a_sign_of_life() {
         assert!(rig.mail().iter().any(has_touch));
     }
 }
+
+#[test]
+fn an_expired_lease_resets_a_client_that_has_read_half_of_a_lent_reply() {
+    let mut rig = member();
+    rig.commit(&create("/a", &[0; 70_000]));
+    let conn = rig.connect();
+    rig.shard.allow_lending(conn);
+    rig.send(conn, &get_data(1, "/a", false));
+    rig.shard.output(conn).clear();
+    rig.shard.on_lent_sent(conn, 35_000);
+    rig.pass_ms(3_300);
+    rig.tick();
+    assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
+}
