@@ -342,14 +342,8 @@ pub fn frame_at(bytes: &[u8], at: usize) -> Result<Option<&[u8]>, String> {
 /// A jute vector of strings.
 fn parse_strings(body: &[u8]) -> Option<Vec<String>> {
     let count = usize::try_from(i32::from_be_bytes(body.get(..4)?.try_into().ok()?)).ok()?;
-    let mut at = 4;
-    let mut all = Vec::new();
-    for _ in 0..count {
-        let length = usize::try_from(i32::from_be_bytes(body.get(at..at + 4)?.try_into().ok()?)).ok()?;
-        all.push(String::from_utf8(body.get(at + 4..at + 4 + length)?.to_vec()).ok()?);
-        at += 4 + length;
-    }
-    Some(all)
+    let mut strings = wire::strings(&body[4..]);
+    (0..count).map(|_| String::from_utf8(strings.next()?.to_vec()).ok()).collect()
 }
 
 /// Tries until a session can be opened and the root node read, at most `timeout`.

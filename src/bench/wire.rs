@@ -233,3 +233,13 @@ pub fn error_name(code: i32) -> &'static str {
         _ => "unnamed",
     }
 }
+
+/// The jute strings that follow each other in `bytes`.
+pub(crate) fn strings(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let string;
+        (string, bytes) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        Some(string)
+    })
+}

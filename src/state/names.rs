@@ -213,7 +213,7 @@ impl Names {
     /// The first slot whose path may have this hash. No znode is read for it.
     #[inline]
     pub fn guess(&self, hash: PathHash) -> Option<u32> {
-        self.parts[hash.part()].candidates(hash).next()
+        self.candidates(hash).next()
     }
 
     /// Adds the path of `slot`, which must be new.

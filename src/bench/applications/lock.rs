@@ -34,7 +34,7 @@ impl Lock {
     fn on_listed(&mut self, clients: &mut Clients, client: usize, names: &[u8]) -> Result<(), String> {
         let (path, asked) = &self.tickets[client];
         let own: &Sequence = path.as_bytes().last_chunk().ok_or("a created path has no sequence number")?;
-        let earlier = strings(names).filter_map(|name| Some((name.last_chunk().filter(|it| *it < own)?, name)));
+        let earlier = wire::strings(names).filter_map(|name| Some((name.last_chunk().filter(|it| *it < own)?, name)));
         if let Some((_, name)) = earlier.max() {
             clients.read(client, op::GET_DATA, &format!("{}/{}", self.root, String::from_utf8_lossy(name)), true);
             return Ok(());
@@ -47,16 +47,6 @@ impl Lock {
         // The first holders do not wait for all contenders to arrive.
         if self.hand_overs > 10 { clients.count_operation(*asked) } else { Ok(()) }
     }
-}
-
-/// The jute strings that follow each other in `bytes`.
-fn strings(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    std::iter::from_fn(move || {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let string;
-        (string, bytes) = rest.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-        Some(string)
-    })
 }
 
 impl Behaviour for Lock {

@@ -84,6 +84,28 @@ struct Conn {
     in_flight: bool,
 }
 
+impl Conn {
+    /// Leaves the output to a later turn.
+    fn postpone(&mut self, id: ConnId, unsent: &mut Vec<ConnId>) {
+        if !std::mem::replace(&mut self.unsent, true) {
+            unsent.push(id);
+        }
+    }
+
+    /// Removes the sent bytes from `output`, if they are all of it or enough to be worth moving the rest.
+    #[inline]
+    fn drop_sent(&mut self, output: &mut Vec<u8>) {
+        if self.sent >= output.len() {
+            output.clear();
+            output.shrink_to(CUT_BYTES);
+            self.sent = 0;
+        } else if self.sent >= CUT_BYTES && self.sent * 2 >= output.len() {
+            output.drain(..self.sent);
+            self.sent = 0;
+        }
+    }
+}
+
 struct Closing {
     stream: TcpStream,
     peer: IpAddr,
@@ -317,7 +339,7 @@ impl ClientSockets {
                 room -= 1;
                 return true;
             }
-            self.unsent.extend((!std::mem::replace(&mut conn.unsent, true)).then_some(id));
+            conn.postpone(id, &mut self.unsent);
             false
         });
     }
@@ -341,9 +363,7 @@ impl ClientSockets {
         let output = machine.output(id);
         let from = conn.sent;
         if !has_time && output.len() - from > SMALL_BYTES {
-            if !std::mem::replace(&mut conn.unsent, true) {
-                self.unsent.push(id);
-            }
+            conn.postpone(id, &mut self.unsent);
             return 0;
         }
         let to = output.len().min(from + limits::SEND_CHUNK_BYTES);
@@ -378,14 +398,7 @@ impl ClientSockets {
                     secured.push((*id, secure.take_memory_change(), secure.is_over()));
                 }
             }
-            if conn.sent == bytes.len() {
-                bytes.clear();
-                bytes.shrink_to(CUT_BYTES);
-                conn.sent = 0;
-            } else if conn.sent >= CUT_BYTES && conn.sent * 2 >= bytes.len() {
-                bytes.drain(..conn.sent);
-                conn.sent = 0;
-            }
+            conn.drop_sent(bytes);
             *machine.output(*id) = std::mem::take(bytes);
         }
         for job in outgoing.drain(..) {

@@ -1,8 +1,7 @@
 //! Starts and stops members.
 
 use ringkeeper_machines::replica::EmptyDisk;
-use ringkeeper_machines::shard::Pool;
-use ringkeeper_machines::shard::Shard;
+use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;

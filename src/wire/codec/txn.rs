@@ -9,6 +9,7 @@ use zerocopy::big_endian::{I32, I64};
 use zerocopy::{Immutable, IntoBytes, Unaligned};
 
 use super::opcode::OpCode;
+use super::reply::framed;
 use super::{Malformed, Reader, Writer};
 use crate::base::{Acl, OPEN_ACL, SessionId, WallMs, Xid, Zxid};
 
@@ -212,11 +213,7 @@ impl Txn<'_> {
                 w.i32(ops.len() as i32);
                 for op in ops {
                     w.i32(op.type_code());
-                    w.i32(0);
-                    let start = w.0.len();
-                    op.encode_body(w);
-                    let length = (w.0.len() - start) as i32;
-                    w.0[start - 4..start].copy_from_slice(&length.to_be_bytes());
+                    framed(w.0, |w| op.encode_body(w));
                 }
             }
             Txn::CreateSession { timeout_ms } => w.i32(*timeout_ms),

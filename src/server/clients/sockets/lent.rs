@@ -7,7 +7,7 @@ use ringkeeper_machines::shard::Effects;
 use ringkeeper_wire::base::{ConnId, Now};
 use socket2::SockRef;
 
-use super::{CUT_BYTES, ClientSockets, get};
+use super::{ClientSockets, get};
 use crate::executor::engine::Sent;
 use crate::executor::machines::ShardMachine;
 
@@ -28,7 +28,7 @@ impl ClientSockets {
         let Some(conn) = conn else { return Sent::Bytes(0) };
         conn.held = false;
         if !has_time {
-            self.unsent.extend((!std::mem::replace(&mut conn.unsent, true)).then_some(id));
+            conn.postpone(id, &mut self.unsent);
             return Sent::Bytes(0);
         }
         let Some((count, is_full)) = send_all(&conn.stream, &mut machine.lent(id, conn.sent)) else {
@@ -36,13 +36,10 @@ impl ClientSockets {
         };
         (conn.full, conn.sent) = (is_full, conn.sent + count);
         let output = machine.output(id);
-        if let Some(lent) = conn.sent.checked_sub(output.len()) {
-            output.clear();
-            output.shrink_to(CUT_BYTES);
-            conn.sent = 0;
+        let lent = conn.sent.checked_sub(output.len());
+        conn.drop_sent(output);
+        if let Some(lent) = lent {
             machine.on_lent_sent(id, lent);
-        } else if conn.sent >= CUT_BYTES && conn.sent * 2 >= output.len() {
-            output.drain(..std::mem::take(&mut conn.sent));
         }
         machine.on_flushed(id, now, out);
         Sent::Bytes(count)
