@@ -17,6 +17,7 @@ use super::long_reply::{LongReply, Pieces};
 use super::serve::{RequestMeta, View, children, count_read, key};
 use super::shared_bodies::Version;
 use super::slices::{ListReply, PartialReply, Sliced};
+use super::slow::AnsweredRead;
 use super::{Effects, Shard};
 
 /// A getChildren. It takes effect when the names are ready, and sets its watch then.
@@ -176,6 +177,7 @@ impl Shard {
     ) -> Option<Sliced> {
         let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, self.applied, None);
         self.count_reply(conn, meta, bytes, None, now, out);
-        self.begin_reply(conn, LongReply { rest, events: Vec::new() }, out)
+        let read = AnsweredRead { meta: *meta, zxid: self.applied, at: now };
+        self.begin_reply(conn, LongReply { rest, events: Vec::new(), read }, out)
     }
 }

@@ -6,7 +6,7 @@
 
 use std::io::IoSlice;
 
-use ringkeeper_wire::base::{ConnId, limits};
+use ringkeeper_wire::base::{ConnId, Now, limits};
 
 use super::conn::Conn;
 use super::long_reply::LongReply;
@@ -37,26 +37,32 @@ impl Shard {
     pub fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
         let Some(c) = self.conns.get(conn) else { return Vec::new() };
         let Some(Sliced::Reply(reply)) = c.sliced.as_deref() else { return Vec::new() };
-        let mut room = limits::SEND_CHUNK_BYTES;
-        let slices = [&c.output[sent..]].into_iter().chain(reply.rest.slices()).filter(|bytes| !bytes.is_empty());
-        let slices = slices.take(SLICES_MAX).map_while(|bytes| {
-            let taken = bytes.len().min(room);
-            room -= taken;
-            (taken > 0).then(|| IoSlice::new(&bytes[..taken]))
-        });
-        slices.collect()
+        let own = &c.output[sent..c.output.len().min(sent + limits::SEND_CHUNK_BYTES)];
+        let lent = reply.rest.front(limits::SEND_CHUNK_BYTES - own.len());
+        Some(own).filter(|own| !own.is_empty()).into_iter().chain(lent).take(SLICES_MAX).map(IoSlice::new).collect()
     }
 
     /// The driver has emptied the output, and has sent `count` bytes of the lent reply. [`Shard::on_flushed`] follows.
     #[doc(hidden)]
-    pub fn on_lent_sent(&mut self, conn: ConnId, count: usize) {
+    pub fn on_lent_sent(&mut self, conn: ConnId, count: usize, now: Now) {
         if let Some(c) = self.conns.get_mut(conn)
             && let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()
             && reply.rest.skip(count)
         {
             c.output.append(&mut reply.events);
+            let (read, body) = (reply.read, reply.rest.shared.take());
             c.sliced = None;
             self.blocked.insert(conn);
+            self.check_lent(conn, &read, body.as_ref().map(|body| &*body.path), now.mono);
+        }
+    }
+
+    /// The connection is closed behind its output. A reply that has begun is part of that, unless it is too long.
+    pub(super) fn copy_last_reply(&mut self, conn: ConnId, out: &mut Effects) {
+        let is_owed = |sliced: &mut Box<Sliced>| matches!(&**sliced, Sliced::Reply(reply) if reply.rest.len() <= limits::LAST_OUTPUT_BYTES_MAX);
+        let mut rest = self.conns.get_mut(conn).and_then(|c| c.sliced.take_if(is_owed)).map(|sliced| *sliced);
+        while let Some(Sliced::Reply(reply)) = rest {
+            rest = self.reply_slice(conn, reply, out);
         }
     }
 

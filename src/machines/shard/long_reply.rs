@@ -11,6 +11,7 @@ use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::{Writer, reply};
 
 use super::shared_bodies::SharedBody;
+use super::slow::AnsweredRead;
 
 /// About so many bytes are allocated together, and given to a connection in one slice.
 pub const PIECE_BYTES: usize = 256 << 10;
@@ -101,10 +102,15 @@ impl Pieces {
         bytes
     }
 
-    /// The bytes that have not been moved out or skipped.
-    pub fn slices(&self) -> impl Iterator<Item = &[u8]> {
+    /// The first `room` bytes of those that have not been moved out or skipped.
+    pub fn front(&self, mut room: usize) -> impl Iterator<Item = &[u8]> {
         let mut moved = self.moved;
-        self.closed.iter().map(move |piece| &piece.bytes()[std::mem::take(&mut moved)..]).chain([&self.open[..]])
+        let closed = self.closed.iter().map(move |piece| &piece.bytes()[std::mem::take(&mut moved)..]);
+        closed.chain([&self.open[..]]).filter(|bytes| !bytes.is_empty()).map_while(move |bytes| {
+            let taken = bytes.len().min(room);
+            room -= taken;
+            (taken > 0).then(|| &bytes[..taken])
+        })
     }
 
     /// Drops `count` bytes at the front. Returns whether those were the last.
@@ -139,21 +145,11 @@ impl Pieces {
         self.closed.push_back(piece);
     }
 
-    /// Moves about [`PIECE_BYTES`] from the front to `output`. Returns whether those were the last.
+    /// Moves up to [`PIECE_BYTES`] from the front to `output`. Returns whether those were the last.
     fn move_to(&mut self, output: &mut Vec<u8>) -> bool {
-        let end = output.len() + PIECE_BYTES;
-        while let Some(piece) = self.closed.front() {
-            let (rest, room) = (&piece.bytes()[self.moved..], end - output.len());
-            output.extend_from_slice(&rest[..rest.len().min(room)]);
-            if rest.len() > room {
-                self.moved += room;
-                return false;
-            }
-            (self.closed_bytes, self.moved) = (self.closed_bytes - piece.bytes().len(), 0);
-            self.closed.pop_front();
-        }
-        output.append(&mut self.open);
-        true
+        let start = output.len();
+        self.front(PIECE_BYTES).for_each(|bytes| output.extend_from_slice(bytes));
+        self.skip(output.len() - start)
     }
 }
 
@@ -163,6 +159,7 @@ pub struct LongReply {
     pub rest: Pieces,
     /// Events of changes that the reply does not show.
     pub events: Vec<u8>,
+    pub read: AnsweredRead,
 }
 
 impl LongReply {

@@ -569,6 +569,9 @@ impl Shard {
         if c.phase == Phase::Closing {
             return;
         }
+        if !abort {
+            self.copy_last_reply(conn, out);
+        }
         self.forget(conn, out);
         out.close.push(close);
         if abort || self.conns.get(conn).is_some_and(|c| c.output.is_empty()) {

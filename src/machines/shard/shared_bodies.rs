@@ -18,13 +18,14 @@ pub enum Version {
 
 #[derive(Default)]
 pub struct SharedBodies {
-    by_path: BTreeMap<(Version, Box<str>), Weak<SharedBody>>,
+    by_path: BTreeMap<(Version, Arc<str>), Weak<SharedBody>>,
     bytes: Arc<AtomicUsize>,
 }
 
 /// Counts until the last reply drops it.
 #[derive(Debug)]
 pub struct SharedBody {
+    pub path: Arc<str>,
     bytes: usize,
     total: Arc<AtomicUsize>,
 }
@@ -52,9 +53,10 @@ impl SharedBodies {
         if self.bytes() == 0 {
             self.by_path.clear();
         }
-        let known = self.by_path.entry((version, path.into())).or_default();
+        let path = Arc::<str>::from(path);
+        let known = self.by_path.entry((version, path.clone())).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let body = Arc::new(SharedBody { bytes: bytes + path.len(), total: self.bytes.clone() });
+            let body = Arc::new(SharedBody { bytes: bytes + path.len(), path, total: self.bytes.clone() });
             self.bytes.fetch_add(body.bytes, Relaxed);
             *known = Arc::downgrade(&body);
             body

@@ -13,6 +13,7 @@ use super::large_reads::ChildrenRequest;
 use super::long_reply::LongReply;
 use super::pages::PendingPage;
 use super::serve::{RequestMeta, count_read};
+use super::slow::AnsweredRead;
 use super::watches::PendingWatches;
 use super::wider_reads::PendingRead;
 use super::{Effects, Shard, mark_dirty};
@@ -166,7 +167,8 @@ impl Shard {
         // In one piece it would look like the output of a client that never reads.
         if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
             self.count_reply(conn, &meta, bytes, None, now, out);
-            return self.begin_reply(conn, LongReply { rest: reply.into(), events }, out);
+            let read = AnsweredRead { meta, zxid, at: now };
+            return self.begin_reply(conn, LongReply { rest: reply.into(), events, read }, out);
         }
         if c.output.is_empty() {
             c.output = reply;

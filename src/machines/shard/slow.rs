@@ -1,4 +1,5 @@
-//! Finds the slow writes. A write pays two comparisons for it, and a read runs none of this code.
+//! Finds the slow writes, and the lent replies that wait for their client. A write pays two comparisons for it, and a
+//! short read runs none of this code.
 //!
 //! A reply that is late, or stands behind much unsent output, is tracked until the socket has taken it. At the next
 //! tick the slow ones go to the replica, which knows where their time went.
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, SlowRequestFacts, ToReplica};
 use ringkeeper_state::tree::Change;
-use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Zxid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::first_path;
 
@@ -34,7 +35,34 @@ struct Unsent {
     replies: Vec<(usize, SlowRequestFacts)>,
 }
 
+/// The request that a long reply answers.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct AnsweredRead {
+    pub meta: RequestMeta,
+    pub zxid: Zxid,
+    pub at: Now,
+}
+
 impl Shard {
+    /// A lent reply is sent. The client's writes have lain unread meanwhile, so only the read can show that wait.
+    pub(super) fn check_lent(&mut self, conn: ConnId, read: &AnsweredRead, path: Option<&str>, now: Instant) {
+        let has_waited = now.millis_since(read.at.mono) >= self.settings.slow_ms.max(1);
+        let Some(c) = self.conns.get(conn).filter(|_| has_waited) else { return };
+        let late = SlowRequestFacts {
+            op: read.meta.op,
+            path: path.map(|path| shortened(path.as_bytes())),
+            error: None,
+            session: c.session,
+            peer: c.peer,
+            zxid: read.zxid,
+            wall: read.at.wall,
+            arrived: read.meta.arrived,
+            answered: read.at.mono,
+            sent: now,
+        };
+        self.stats.slow_replies.keep(late, self.settings.slow_ms);
+    }
+
     /// Begins to track the answer in `entry`, which has just been written to the connection's output.
     #[cold]
     pub(super) fn track_reply(&mut self, conn: ConnId, meta: &RequestMeta, entry: &Entry, now: Now) {
@@ -124,6 +152,10 @@ fn path_of(op: OpCode, body: &Body, entry: &Entry) -> Option<Box<str>> {
             | Change::SetAcl { node, .. } => Some(node.path().as_bytes()),
             _ => None,
         }),
-    }?;
-    Some(String::from_utf8_lossy(&path[..path.len().min(limits::SLOW_PATH_BYTES)]).into())
+    };
+    path.map(shortened)
+}
+
+fn shortened(path: &[u8]) -> Box<str> {
+    String::from_utf8_lossy(&path[..path.len().min(limits::SLOW_PATH_BYTES)]).into()
 }

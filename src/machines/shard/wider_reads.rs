@@ -19,6 +19,7 @@ use super::long_reply::{LongReply, PIECE_BYTES, Pieces};
 use super::reading::{Progress, Reading, Stage, error_of};
 use super::serve::{RequestMeta, View};
 use super::slices::Sliced;
+use super::slow::AnsweredRead;
 use super::{Effects, Shard};
 
 /// A read whose reply is not whole yet.
@@ -228,7 +229,8 @@ impl Shard {
         let rest = if outcome.is_ok() { progress.reply } else { Pieces::default() };
         let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, zxid, outcome.err());
         self.count_reply(conn, &meta, bytes, outcome.err(), now, out);
-        self.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes() }, out)
+        let read = AnsweredRead { meta, zxid, at: now };
+        self.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes(), read }, out)
     }
 }
 

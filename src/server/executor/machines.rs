@@ -48,7 +48,7 @@ pub trait ShardMachine: Send + 'static {
         Vec::new()
     }
     #[doc(hidden)]
-    fn on_lent_sent(&mut self, _conn: ConnId, _count: usize) {}
+    fn on_lent_sent(&mut self, _conn: ConnId, _count: usize, _now: Now) {}
     #[doc(hidden)]
     fn reads_long_answer(&self, _conn: ConnId) -> bool {
         false
@@ -169,8 +169,8 @@ impl ShardMachine for shard::Shard {
     fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
         self.lent(conn, sent)
     }
-    fn on_lent_sent(&mut self, conn: ConnId, count: usize) {
-        self.on_lent_sent(conn, count);
+    fn on_lent_sent(&mut self, conn: ConnId, count: usize, now: Now) {
+        self.on_lent_sent(conn, count, now);
     }
     fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut shard::Effects) {
         self.on_flushed(conn, now, out);

@@ -131,7 +131,7 @@ fn an_expired_lease_resets_a_client_that_has_read_half_of_a_lent_reply() {
     rig.shard.allow_lending(conn);
     rig.send(conn, &get_data(1, "/a", false));
     rig.shard.output(conn).clear();
-    rig.shard.on_lent_sent(conn, 35_000);
+    rig.shard.on_lent_sent(conn, 35_000, rig.now);
     rig.pass_ms(3_300);
     rig.tick();
     assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);

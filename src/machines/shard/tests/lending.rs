@@ -1,5 +1,6 @@
 //! A client gets the same bytes whether its long replies are lent or copied.
 
+use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{ConnId, SessionId, SplitMix64};
 
 use super::rig::*;
@@ -23,7 +24,7 @@ fn receive(rig: &mut Rig, conn: ConnId, room: usize) -> Vec<u8> {
     bytes.truncate(room);
     let output = rig.shard.output(conn);
     let own = output.drain(..bytes.len().min(output.len())).len();
-    rig.shard.on_lent_sent(conn, bytes.len() - own);
+    rig.shard.on_lent_sent(conn, bytes.len() - own, rig.now);
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
     rig.end_turn();
     bytes
@@ -96,4 +97,31 @@ fn a_herd_counts_one_body_and_each_old_version_counts_for_its_reader() {
     }
     assert!(rig.out.close.len() > 25 && rig.shard.client_memory() <= 2 << 20);
     assert!(herd.into_iter().chain([modest]).all(|conn| !rig.is_closed(conn)));
+}
+
+#[test]
+fn a_lent_reply_that_waits_for_its_client_is_listed_as_slow() {
+    let (mut rig, conn) = with_large_znode(true);
+    rig.shard.settings.slow_ms = 500;
+    for (xid, waits_ms) in [(1, 499), (2, 700)] {
+        rig.send(conn, &get_data(xid, "/a", false));
+        rig.pass_ms(waits_ms);
+        receive(&mut rig, conn, usize::MAX);
+    }
+    rig.tick();
+    let slow = rig.out.mail.iter().flat_map(|mail| if let ToReplica::Slow(slow) = mail { &slow[..] } else { &[] });
+    let slow = Vec::from_iter(slow.map(|it| (it.path.as_deref(), it.sent.millis_since(it.answered))));
+    assert_eq!(slow, [(Some("/a"), 700)]);
+}
+
+#[test]
+fn a_client_that_is_closed_gets_the_rest_of_its_lent_reply() {
+    let [copied, lent] = [false, true].map(|lends| {
+        let (mut rig, conn) = with_large_znode(lends);
+        rig.send(conn, &get_data(1, "/a", false));
+        let first = receive(&mut rig, conn, 1_000);
+        rig.shard.close(conn, &mut rig.out);
+        [first, rig.output(conn)].concat()
+    });
+    assert!(lent.len() > 70_000 && lent == copied);
 }

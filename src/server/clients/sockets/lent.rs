@@ -39,7 +39,7 @@ impl ClientSockets {
         let lent = conn.sent.checked_sub(output.len());
         conn.drop_sent(output);
         if let Some(lent) = lent {
-            machine.on_lent_sent(id, lent);
+            machine.on_lent_sent(id, lent, now);
         }
         machine.on_flushed(id, now, out);
         Sent::Bytes(count)
