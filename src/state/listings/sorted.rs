@@ -41,6 +41,10 @@ impl NamePiece {
         self.name_from(self.starts[index])
     }
 
+    pub(super) fn last(&self) -> &[u8] {
+        self.name(self.count() - 1)
+    }
+
     fn search(&self, name: &[u8]) -> Result<usize, usize> {
         // Memory delivers a piece in order faster than the few places that a search jumps to. A listing follows anyway.
         std::hint::black_box(self.bytes.iter().step_by(CACHE_LINE).fold(0, |all, byte| all | byte));

@@ -1,6 +1,7 @@
 //! Sorts the children that a parent has at one moment, in slices: each slice becomes a run, and then the runs are merged.
 
 use std::cmp::Ordering;
+use std::collections::binary_heap::PeekMut;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
 
@@ -11,15 +12,25 @@ use crate::tree::{Listing, Node, Tree};
 pub(super) struct Sorting {
     /// The children that are in no run yet.
     unread: Option<Listing>,
+    /// The runs, until the last one is made.
+    made: Vec<SortedNames>,
     runs: BinaryHeap<Run>,
+    /// The length of the prefix that all names share.
+    shared: usize,
     merged: Appender,
     pub memory: usize,
 }
 
 impl Sorting {
     pub fn begin(tree: &Tree, parent: &Node<'_>, slice: &mut Slice) -> Sorting {
-        let mut sorting =
-            Sorting { unread: None, runs: BinaryHeap::new(), merged: Appender::new(slice.piece_bytes()), memory: 0 };
+        let mut sorting = Sorting {
+            unread: None,
+            made: Vec::new(),
+            shared: 0,
+            runs: BinaryHeap::new(),
+            merged: Appender::new(slice.piece_bytes()),
+            memory: 0,
+        };
         let names = (parent.num_children() <= slice.names).then(|| tree.child_names(parent));
         match names.filter(|names| names.iter().map(|name| name.len()).sum::<usize>() <= Slice::BYTES) {
             Some(names) => sorting.add_run(&names, slice),
@@ -41,44 +52,51 @@ impl Sorting {
             self.unread = Some(listing);
             return None;
         }
+        if !self.made.is_empty() {
+            self.begin_merge();
+        }
         let end = slice.spent.saturating_add(slice.names);
-        while slice.spent < end
-            && let Some(mut run) = self.runs.pop()
-        {
-            let piece = &run.pieces[0];
-            // Runs of sequential names do not overlap.
-            if run.index == 0 && self.runs.peek().is_none_or(|next| piece.name(piece.count() - 1) < next.head()) {
-                self.merged.push_piece(piece.clone());
-                run.index = piece.count();
+        while slice.spent < end {
+            let is_whole = self.has_piece_in_order();
+            let Some(mut run) = self.runs.peek_mut() else { break };
+            let taken = if is_whole {
+                self.merged.push_piece(run.pieces[0].clone());
                 slice.spent += 1;
+                run.pieces[0].count()
             } else {
                 self.merged.push(run.head());
                 slice.spent += Slice::cost_of(run.head());
-                run.index += 1;
-            }
-            if run.pieces.pop_front_if(|piece| run.index == piece.count()).is_some() {
-                run.index = 0;
-            }
-            if !run.pieces.is_empty() {
-                self.runs.push(run);
+                1
+            };
+            if !run.skip(taken, self.shared) {
+                PeekMut::pop(run);
             }
         }
         self.runs.is_empty().then(|| self.merged.finish())
     }
 
+    fn begin_merge(&mut self) {
+        let made = std::mem::take(&mut self.made);
+        let ends = made.iter().map(SortedNames::pieces).flat_map(|run| [run[0].name(0), run[run.len() - 1].last()]);
+        self.shared = shared_length(ends);
+        self.runs.extend(made.iter().map(SortedNames::pieces).map(|pieces| Run {
+            key: key(pieces[0].name(0), self.shared),
+            pieces: pieces.iter().cloned().collect(),
+            index: 0,
+        }));
+    }
+
+    /// Whether a whole piece comes before all other names. Runs of sequential names do not overlap.
+    fn has_piece_in_order(&mut self) -> bool {
+        let Some(run) = self.runs.peek_mut().filter(|run| run.index == 0).map(PeekMut::pop) else { return false };
+        let is_first = self.runs.peek().is_none_or(|next| run.pieces[0].last() < next.head());
+        self.runs.push(run);
+        is_first
+    }
+
     fn add_run(&mut self, names: &[&[u8]], slice: &mut Slice) {
-        let Some(mut prefix) = names.first().copied() else { return };
-        for name in names {
-            if !name.starts_with(prefix) {
-                prefix = &prefix[..prefix.iter().zip(*name).take_while(|(one, other)| one == other).count()];
-            }
-        }
-        // Most comparisons end at the first bytes in which the names differ.
-        let key = |name: &[u8]| {
-            let bytes = name[prefix.len()..].iter().zip((0..8).rev());
-            bytes.fold(0, |key, (byte, place)| key | u64::from(*byte) << (8 * place))
-        };
-        let mut keyed = Vec::from_iter(names.iter().map(|name| (key(name), *name)));
+        let shared = shared_length(names.iter().copied());
+        let mut keyed = Vec::from_iter(names.iter().map(|name| (key(name, shared), *name)));
         keyed.sort_unstable();
         let mut run = Appender::new(slice.piece_bytes());
         for (_, name) in keyed {
@@ -87,12 +105,30 @@ impl Sorting {
         }
         let run = run.finish();
         self.memory += run.memory();
-        self.runs.push(Run { pieces: run.pieces().iter().cloned().collect(), index: 0 });
+        self.made.extend((run.count() > 0).then_some(run));
     }
+}
+
+/// The length of the names' common prefix.
+fn shared_length<'a>(names: impl Iterator<Item = &'a [u8]>) -> usize {
+    let prefix = names.reduce(|prefix, name| match name.starts_with(prefix) {
+        true => prefix,
+        false => &prefix[..prefix.iter().zip(name).take_while(|(one, other)| one == other).count()],
+    });
+    prefix.map_or(0, <[u8]>::len)
+}
+
+/// The first bytes behind the common prefix. They decide most comparisons.
+fn key(name: &[u8], shared: usize) -> u64 {
+    let rest = &name[shared..];
+    let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
+    u64::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded))
 }
 
 /// Sorted names that are not merged yet. The run with the least head is the greatest, and so comes first in a heap.
 struct Run {
+    /// Of the head.
+    key: u64,
     pieces: VecDeque<Arc<NamePiece>>,
     index: usize,
 }
@@ -101,11 +137,22 @@ impl Run {
     fn head(&self) -> &[u8] {
         self.pieces[0].name(self.index)
     }
+
+    /// Goes past so many names of the first piece. Returns whether the run has more.
+    fn skip(&mut self, names: usize, shared: usize) -> bool {
+        self.index += names;
+        if self.pieces.pop_front_if(|piece| self.index == piece.count()).is_some() {
+            self.index = 0;
+        }
+        let Some(piece) = self.pieces.front() else { return false };
+        self.key = key(piece.name(self.index), shared);
+        true
+    }
 }
 
 impl Ord for Run {
     fn cmp(&self, other: &Run) -> Ordering {
-        other.head().cmp(self.head())
+        other.key.cmp(&self.key).then_with(|| other.head().cmp(self.head()))
     }
 }
 
