@@ -6,13 +6,15 @@
 //! A server that votes only in the next view is a *joiner*. Joiners may have a longer history than every old voter.
 //! Then they cannot follow the elected server, and it cannot lead without them; Apache is stuck there for ever. Here
 //! such a joiner becomes a candidate in the next election. It announces that by sending its own `server.N` line as a
-//! comment in its view, because the old voters may not know it.
+//! comment in its view, because the old voters may not know it. The line has the quorum ports at which the joiner
+//! listens now: it moves to those of the next view only when that is active.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::marks::mark;
 
 use super::Election;
 use crate::{Member, View, Views, Vote};
@@ -41,6 +43,14 @@ pub struct OwnState {
     pub is_ahead_of_elected: bool,
     /// Our view with the hosts from another voter's view, where ours has wildcard addresses.
     names: Option<View>,
+    /// The line at whose ports this server listens.
+    line: Option<Member>,
+}
+
+fn with_quorum_ports(member: &Member, of: &Member) -> Member {
+    let mut member = member.clone();
+    member.addresses.iter_mut().zip(&of.addresses).for_each(|(at, other)| at.quorum_port = other.quorum_port);
+    member
 }
 
 impl Election {
@@ -51,6 +61,12 @@ impl Election {
         self.config = self.view.to_text();
         self.candidates = self.view.clone();
         views.newest().members.values().filter(|member| !member.observer).for_each(|voter| self.admit(voter));
+    }
+
+    /// Sets the line at whose ports this server listens.
+    #[doc(hidden)]
+    pub fn set_own_line(&mut self, line: &Member) {
+        self.own.line = Some(line.clone());
     }
 
     /// The active view, with the joiners as voters.
@@ -86,7 +102,10 @@ impl Election {
     /// The config text for our notifications.
     pub(super) fn config_to_send(&self) -> String {
         match self.candidates.members.get(&self.me).filter(|_| self.is_candidate() && !self.view.is_voter(self.me)) {
-            Some(own) => format!("{CANDIDATE_PREFIX}{}\n{}", own.to_text(), self.config),
+            Some(listed) => {
+                let own = with_quorum_ports(listed, self.own.line.as_ref().unwrap_or(listed));
+                format!("{CANDIDATE_PREFIX}{}\n{}", own.to_text(), self.config)
+            }
             None => self.config.clone(),
         }
     }
@@ -101,6 +120,13 @@ impl Election {
             && joiner.id == from
         {
             self.admit(&joiner);
+            if let Some(listed) = self.candidates.members.get(&from).filter(|_| !self.view.is_voter(from))
+                && let present = with_quorum_ports(listed, &joiner)
+                && present != *listed
+                && mark("a joiner is dialled where it listens")
+            {
+                Arc::make_mut(&mut self.candidates).members.insert(from, present);
+            }
         }
     }
 

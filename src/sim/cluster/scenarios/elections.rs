@@ -1,9 +1,9 @@
 //! A minority that fails in the middle of an election, a hand-over or a reconfiguration.
 
-use super::script::FOR_GOOD;
+use super::script::{FOR_GOOD, set};
 use super::*;
 use crate::cluster::lasting_faults::LastingFault;
-use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
+use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
 
 /// The member sends, and receives nothing.
@@ -102,4 +102,31 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
             },
         );
     }
+}
+
+#[test]
+fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
+    let plan = Plan { votes: vec![true; 4], reconfigs: true, ..calm() };
+    scenario(&plan, "a joiner is dialled where it listens", Invariant(39), |s| {
+        let change =
+            |joining, leaving: &str| Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 };
+        s.let_lead(0)?;
+        s.connect_to(0)?;
+        s.request(change(String::new(), "4"))?;
+        s.wait(2_000)?;
+        // Members 1 and 3 log the list, which is no quorum of the four.
+        s.stall_disk(0, FOR_GOOD);
+        s.cut(0, 2);
+        let line = format!("server.4={}:{MOVED_QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
+        s.submit(change(line, ""));
+        s.wait(20)?;
+        s.cut(0, 1);
+        s.submit(set(b"only the joiner has this"));
+        s.wait(20)?;
+        s.stop(0);
+        s.wait(1_000)?;
+        s.settle()?;
+        s.connect_to(1)?;
+        s.write(b"the joiner leads")
+    });
 }

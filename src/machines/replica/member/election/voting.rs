@@ -210,6 +210,7 @@ impl Voting {
     /// Tells the election who the members are, and the mesh whom it may connect to.
     pub fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
         self.election.set_views(views);
+        self.election.set_own_line(settings.own());
         let mut reached = View::clone(self.election.candidates());
         for guest in guests {
             reached
