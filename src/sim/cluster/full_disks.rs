@@ -21,7 +21,7 @@ const RETRY_US: u64 = 200_000;
 const RETRY_PAUSE_MAX_US: u64 = 3_000_000;
 
 impl<M: Machine> Cluster<M> {
-    fn room(&self, member: usize) -> Room {
+    pub(super) fn room(&self, member: usize) -> Room {
         let this = &self.members[member];
         let segments = this.disk.segment_ids().into_iter().filter_map(|id| Some(this.disk.segment(id)?.len()));
         let snapshots = this.disk.snapshot_zxids().into_iter().filter_map(|it| Some(this.disk.snapshot(it)?.len()));

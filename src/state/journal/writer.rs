@@ -363,6 +363,12 @@ impl Journal {
         self.prepared_bytes
     }
 
+    /// Whether the next segment is on disk already.
+    #[doc(hidden)]
+    pub fn has_next_segment(&self) -> bool {
+        self.ready.is_some()
+    }
+
     /// Takes the request for a segment out of `effects`, which have not been carried out. It will be made again.
     #[doc(hidden)]
     pub fn recall_segment(&mut self, effects: &mut Vec<DiskEffect>) {

@@ -230,6 +230,7 @@ impl Core {
             DiskNews::SegmentReady(segment) => {
                 self.journal.segment_ready(segment);
                 self.note_new_segment();
+                self.close_durable_snapshot(out);
                 self.write_next(now, out);
             }
             DiskNews::SnapshotReady => self.on_snapshot_ready(out),

@@ -387,8 +387,9 @@ impl Core {
     /// Like the journal, a snapshot may hold uncommitted transactions. One that starts a history counts as durable,
     /// because the journal begins behind it.
     pub fn close_durable_snapshot(&mut self, out: &mut Effects) {
-        if let Some(open) = &mut self.snapshots.open
-            && open.complete
+        if self.snapshots.is_complete()
+            && !self.history_awaits_segment()
+            && let Some(open) = &mut self.snapshots.open
             && !open.closing
             && open.zxid <= self.journal.last_durable()
         {

@@ -285,6 +285,23 @@ impl Core {
         }
     }
 
+    /// Whether the snapshot of a new history must not get its name yet. From then on no file may go until the first
+    /// batch has landed, so a segment that found no room would never find any.
+    pub(super) fn history_awaits_segment(&self) -> bool {
+        matches!(self.past, HistoryState::Writing(_))
+            && self.snapshots.is_complete()
+            && !(self.snapshots.is_closing() || self.snapshots.space.is_ample() || self.journal.has_next_segment())
+            && mark("a new history waits for its first segment")
+    }
+
+    /// Gives up the snapshot of a new history whose first segment has found no room. The old history can be purged.
+    pub fn on_room_for_history(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+        if news == RoomNews::NoneForSegment && self.history_awaits_segment() {
+            self.give_up_snapshot(out);
+            self.snapshots.space.lack.history = Some((now.mono, self.snapshot_bytes()));
+        }
+    }
+
     /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
     pub fn has_lost_its_snapshot(&self) -> bool {
         matches!(self.past, HistoryState::Writing(_)) && !self.snapshots.is_open()

@@ -116,3 +116,34 @@ fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
         s.must_agree()
     });
 }
+
+#[test]
+fn a_leaders_snapshot_takes_the_last_inode() {
+    let plan =
+        Plan { disk_bytes: Some(100 << 20), disk_files: Some(1_000), commit_log_count: 0, log_sync: false, ..calm() };
+    scenario(&plan, "a new history waits for its first segment", Invariant(39), |s| {
+        let [leader, follower, other] = s.roles();
+        s.connect_to(leader)?;
+        for _ in 0..20 {
+            s.write(b"old files that a purge could free")?;
+            s.snapshot(follower)?;
+        }
+        s.wait(1_500)?;
+        while s.has_spare_segment(follower) {
+            s.write(b"into the spare segment")?;
+            s.wait(1_500)?;
+        }
+        s.isolate(follower);
+        s.wait(12_000)?;
+        s.write(b"the follower misses this")?;
+        // After a start from a snapshot, a leader has no transactions to send.
+        [leader, other].into_iter().try_for_each(|member| s.snapshot(member).map(drop))?;
+        [leader, other].into_iter().try_for_each(|member| s.restart(member))?;
+        s.wait(2_000)?;
+        s.heal();
+        s.until("the follower calls the leader", |s| s.has_quorum_link(follower))?;
+        s.leave_files(follower, 1);
+        s.settle()?;
+        s.must_agree()
+    });
+}

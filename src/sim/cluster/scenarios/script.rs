@@ -159,6 +159,10 @@ impl Script {
         }
     }
 
+    pub(super) fn has_quorum_link(&self, member: usize) -> bool {
+        self.network.of_member(member).iter().any(|(wire, _)| self.network.wires[wire].port == PeerPort::Quorum)
+    }
+
     /// `member` sees its quorum link to `other` end.
     pub(super) fn reset_link(&mut self, member: usize, other: usize) -> Step {
         for (wire, side) in self.network.of_member(member) {
@@ -200,6 +204,18 @@ impl Script {
     pub(super) fn slow_down_all_disks(&mut self, ms: u64) {
         self.members.iter_mut().for_each(|member| member.faults.slow_us = ms * 1000);
         self.expiry.fault_until(self.now + FOR_GOOD_US);
+    }
+
+    /// Whether the newest segment has not been written yet.
+    pub(super) fn has_spare_segment(&self, member: usize) -> bool {
+        let disk = &self.members[member].disk;
+        disk.segment_ids().last().and_then(|id| disk.segment(*id)).is_some_and(|it| it.iter().all(|byte| *byte == 0))
+    }
+
+    /// Shrinks all disks, so that this member's holds so many more files.
+    pub(super) fn leave_files(&mut self, member: usize, free: u64) {
+        let surplus = self.room(member).volumes[0].free_files - free;
+        self.plan.disk_files = self.plan.disk_files.map(|files| files - surplus);
     }
 
     pub(super) fn ask_for_snapshot(&mut self, member: usize) -> Step {

@@ -354,6 +354,7 @@ impl Member {
 
     pub(super) fn on_space_news(&mut self, news: RoomNews, cx: &mut Context<'_>) {
         cx.core.on_room(news, cx.now);
+        cx.core.on_room_for_history(news, cx.now, cx.out);
         if cx.core.has_lost_its_snapshot() {
             // The old history still counts. The new one is fetched again when there is room for it.
             self.leave_role(DISK_FULL, cx);
