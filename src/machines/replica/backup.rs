@@ -3,8 +3,9 @@
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::Frozen;
 use ringkeeper_state::tree::{Tree, looks_like_ttl};
-use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_wire::marks::mark;
 
 use super::core::Restore;
 use super::{Effects, Replica, State};
@@ -103,12 +104,21 @@ impl State {
     /// Errors: why this server must not take it.
     pub fn of_backup(mut tree: Tree, mut zxid: Zxid) -> Result<State, String> {
         // Apache's snapshots are fuzzy, and older ones name no zxid.
-        let mut znodes = tree.image();
+        let (mut znodes, mut list) = (tree.image(), Zxid::ZERO);
         while let Some(node) = znodes.next_znode() {
             let meta = node.znode.meta();
-            zxid = zxid.max(node.pzxid).max(meta.mzxid).max(meta.czxid);
+            // A member that has learnt a list of servers from a vote shows it before it has the data of that time.
+            match node.znode.path_bytes() == path::CONFIG.as_bytes()
+                && meta.mzxid > zxid
+                && mark("a backup has a later list")
+            {
+                true => list = meta.mzxid,
+                false => zxid = zxid.max(meta.mzxid),
+            }
+            zxid = zxid.max(node.pzxid).max(meta.czxid);
         }
         drop(znodes);
+        let (data, zxid) = (zxid, zxid.max(list));
         if Epoch::of(zxid) > EPOCH_MAX {
             return Err(format!("the snapshot has the zxid {zxid}, which no number of elections explains"));
         }
@@ -116,7 +126,7 @@ impl State {
             if !tree.rules().extended_types && looks_like_ttl(session.0) {
                 return Err("the snapshot has TTL znodes; set extendedTypesEnabled=true".to_owned());
             }
-            let header = TxnHeader { session, cxid: Xid(0), zxid, time: WallMs(0) };
+            let header = TxnHeader { session, cxid: Xid(0), zxid: data, time: WallMs(0) };
             let ended = tree.apply(&header, &Txn::CloseSession { ephemerals: None }, &mut Changes::new());
             ended.map_err(|code| format!("the ephemeral znodes of session {session} cannot be deleted ({code:?})"))?;
         }

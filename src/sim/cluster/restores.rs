@@ -47,7 +47,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The state on a member's disk, if it is a committed one.
-    fn take_backup(&self, member: usize) -> Option<State> {
+    pub(super) fn take_backup(&self, member: usize) -> Option<State> {
         let (media, rules) = (Media(&self.members[member].disk), tree_rules(&self.plan.replica_settings(member)));
         let state = rebuild(&media, &Inventory::take(&media).ok()?, rules, None, 1, |_, _| {}).ok()?.state;
         let (history, zxid) = (&self.history, state.zxid.0);
@@ -55,7 +55,7 @@ impl<M: Machine> Cluster<M> {
         (is_committed && history.digest(zxid) == Some(state.tree.digest())).then_some(state)
     }
 
-    fn send_backup(&mut self, member: usize, backup: State) -> Result<(), String> {
+    pub(super) fn send_backup(&mut self, member: usize, backup: State) -> Result<(), String> {
         let zxid = backup.zxid;
         let state = match self.is_sabotaged(Sabotage::RestoresSessions) {
             true => backup,

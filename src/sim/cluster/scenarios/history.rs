@@ -34,3 +34,29 @@ fn a_clock_goes_back_within_a_gap_of_the_history() {
         s.question_the_past()
     });
 }
+
+#[test]
+fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
+    let plan = Plan { votes: vec![true, true, true, false], reconfigs: true, ..calm() };
+    scenario(&plan, "a backup has a later list", Invariant(54), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        let acl = Some(ringkeeper_wire::base::open_acl().to_vec());
+        s.request(Op::Create { code: 1, path: "/ephemeral".into(), data: None, acl, flags: 1, ttl: 0 })?;
+        s.wait(100)?;
+        s.stop(follower);
+        s.request(Op::Reconfig { joining: String::new(), leaving: "4".into(), members: None, version: -1 })?;
+        // The follower gets the leader's vote, but not its data. The second start puts the list into the tree.
+        s.members[leader].closed_until = s.now + 2_000_000;
+        for _ in 0..2 {
+            s.restart(follower)?;
+            s.wait(500)?;
+        }
+        s.snapshot(follower)?;
+        let backup = s.take_backup(follower).ok_or("the follower's state is not committed")?;
+        s.settle()?;
+        s.send_backup(leader, backup)?;
+        s.wait(3_000)?;
+        s.must_agree()
+    });
+}
