@@ -30,7 +30,9 @@ impl IoBackend {
             EnginePreference::Ring => format!("ringkeeper.engine=ring, but {}", no_ring_reason(&error)),
             _ => format!("cannot open epoll: {error}"),
         })?;
-        let backend = IoBackend { engine: engine.name(), host, missing: missing.as_ref().map(no_ring_reason) };
+        let partly = if engine.has_send_ring() { " to receive, and only sends the replies here" } else { "" };
+        let backend =
+            IoBackend { engine: engine.name(), host, missing: missing.map(|why| no_ring_reason(&why) + partly) };
         Ok((engine, backend))
     }
 
@@ -49,7 +51,7 @@ impl IoBackend {
     pub fn advice(&self) -> Option<String> {
         let reason = self.missing.as_ref()?;
         Some(format!(
-            "clients are served by epoll, because {reason}; with io_uring busy cores do more (tuning/README.md)"
+            "clients are served by epoll, because {reason}; with io_uring busy cores do more (`ringkeeper help tuning`)"
         ))
     }
 }

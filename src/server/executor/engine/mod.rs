@@ -3,6 +3,7 @@
 //! ```text
 //!   epoll (poller.rs)    reports every descriptor: listeners, bells, members, clients that seldom send
 //!   the ring (ring.rs)   receives for clients that send often, and sends the replies of a turn at once
+//!   sends.rs             only the latter, before Linux 6.1
 //! ```
 //!
 //! The ring is an addition; it does not replace epoll. Every client is registered with epoll: it reports when a client
@@ -15,6 +16,7 @@
 mod buffers;
 mod poller;
 mod ring;
+mod sends;
 #[cfg(test)]
 mod tests;
 
@@ -28,11 +30,14 @@ use ringkeeper_config::EnginePreference;
 use ringkeeper_wire::base::{ConnId, limits};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
+use sends::SendRing;
 
 pub struct Engine {
     /// Reports which descriptors are ready: for all users that need no more than this.
     pub poller: Poller,
     ring: Option<Ring>,
+    /// In place of a ring that the kernel is too old for.
+    send_ring: Option<SendRing>,
     /// The buffer for bytes that are not received by the ring.
     scratch: Box<[u8]>,
 }
@@ -86,7 +91,9 @@ impl Engine {
                 Err(error) => (None, Some(error)),
             },
         };
-        Ok((Engine { poller, ring, scratch: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice() }, missing))
+        let is_too_old = missing.as_ref().is_some_and(|error| error.raw_os_error() == Some(libc::EINVAL));
+        let send_ring = is_too_old.then(SendRing::open).flatten();
+        Ok((Engine { poller, ring, send_ring, scratch: vec![0; limits::READ_CHUNK_BYTES].into_boxed_slice() }, missing))
     }
 
     /// Adds a client. Its events have this `token`, and its bytes are read with [`Engine::receive`].
@@ -109,9 +116,10 @@ impl Engine {
 
     /// Sends to all clients in `outgoing`. On return each entry has its result.
     pub fn send(&mut self, outgoing: &mut [Outgoing]) {
-        match &mut self.ring {
-            // The ring sends all of them with one system call. For a single one, `send` is faster.
-            Some(ring) if outgoing.len() > 1 => ring.send(outgoing, &self.poller),
+        match (&mut self.ring, &mut self.send_ring) {
+            // A ring sends all of them with one system call. For a single one, `send` is faster.
+            (Some(ring), _) if outgoing.len() > 1 => ring.send(outgoing, &self.poller),
+            (_, Some(ring)) if outgoing.len() > 1 => ring.send(outgoing),
             _ => outgoing.iter_mut().for_each(send_one),
         }
     }
@@ -161,6 +169,10 @@ impl Engine {
             Some(ring) => ring.take_events(&mut self.poller, out),
             None => Ok(()),
         }
+    }
+
+    pub fn has_send_ring(&self) -> bool {
+        self.send_ring.is_some()
     }
 
     /// The engine's name in the log.

@@ -24,7 +24,8 @@ use io_uring::{IoUring, Submitter, cqueue, opcode, squeue};
 
 use super::buffers::Buffers;
 use super::poller::{Poller, Ready};
-use super::{Outgoing, Received, Sent, send_one};
+use super::sends::{check_entered, finish, send_entry};
+use super::{Outgoing, Received};
 
 pub struct Ring {
     ring: IoUring,
@@ -258,11 +259,7 @@ impl Ring {
     pub fn send(&mut self, outgoing: &mut [Outgoing], poller: &Poller) {
         let mut open = 0;
         for (number, job) in outgoing.iter_mut().enumerate() {
-            job.sent = Sent::Bytes(0);
-            let bytes = &job.bytes[job.from..job.to];
-            if !bytes.is_empty() {
-                let entry = opcode::Send::new(Fd(job.socket), bytes.as_ptr(), bytes.len() as u32);
-                let entry = entry.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build();
+            if let Some(entry) = send_entry(job) {
                 self.push(&entry.user_data(OURS | number as u64));
                 open += 1;
             }
@@ -508,32 +505,10 @@ impl Ring {
     fn submit(&mut self, wait: u32) {
         self.buffers.publish();
         let count = self.ring.submission().len() as u32;
-        match (self.enter)(&self.ring.submitter(), count, wait, self.flags) {
-            Ok(_) => {}
-            // A signal has come, completions must be taken first, or memory is short for a moment.
-            Err(error) if [libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some).contains(&error.raw_os_error()) => {}
-            Err(error) => panic!("io_uring_enter on our own ring: {error}"),
-        }
+        check_entered((self.enter)(&self.ring.submitter(), count, wait, self.flags));
     }
 }
 
 fn client(clients: &mut [Client], token: u64) -> Option<&mut Client> {
     clients.get_mut((token >> 32) as usize).filter(|client| client.generation == token as u32 && client.socket >= 0)
-}
-
-fn finish(job: &mut Outgoing, result: i32) {
-    match usize::try_from(result) {
-        Ok(count) if count == job.to - job.from => job.sent = Sent::Bytes(count),
-        Ok(count) => {
-            // Epoll reports room only after a send that has found none.
-            job.from += count;
-            send_one(job);
-            job.from -= count;
-            if let Sent::Bytes(more) = &mut job.sent {
-                *more += count;
-            }
-        }
-        Err(_) if [libc::EAGAIN, libc::EINTR, libc::ENOMEM].contains(&-result) => send_one(job),
-        Err(_) => job.sent = Sent::Failed,
-    }
 }

@@ -66,6 +66,8 @@ fn engines() -> Vec<(&'static str, Engine)> {
         }
         return engines;
     }
+    let (engine, _) = Engine::open(EnginePreference::Epoll).unwrap();
+    engines.push(("ring for sends", Engine { send_ring: Some(SendRing::open().unwrap()), ..engine }));
     for (name, worse) in
         [("ring", None), ("slow ring", Some(SLOW)), ("busy ring", Some(BUSY)), ("late ring", Some(LATE))]
     {

@@ -1,0 +1,91 @@
+//! Sends through a ring. Before Linux 6.1 that is all that a ring does for clients.
+
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::net::UnixStream;
+
+use io_uring::types::Fd;
+use io_uring::{IoUring, opcode, squeue};
+
+use super::{Outgoing, Sent, send_from, send_one};
+
+/// Few, because before Linux 5.12 a ring counts as locked memory, of which a user may have only 64 KiB.
+const SUBMISSIONS: u32 = 64;
+
+/// A ring that only sends.
+pub struct SendRing(IoUring);
+
+impl SendRing {
+    /// `None` unless a send to a full socket fails at once. On a kernel that waited for room, one client would stop all.
+    pub fn open() -> Option<SendRing> {
+        static FILLING: [u8; 4096] = [0; 4096];
+        let mut ring = IoUring::new(SUBMISSIONS).ok()?;
+        let (ours, _theirs) = UnixStream::pair().ok()?;
+        ours.set_nonblocking(true).ok()?;
+        while send_from(&ours, &FILLING) == Sent::Bytes(FILLING.len()) {}
+        // SAFETY: the bytes are static.
+        unsafe { ring.submission().push(&entry(ours.as_raw_fd(), &FILLING)) }.ok()?;
+        ring.submit().ok()?;
+        let result = ring.completion().next()?.result();
+        (result == -libc::EAGAIN).then_some(SendRing(ring))
+    }
+
+    /// On return each entry has its result.
+    pub fn send(&mut self, outgoing: &mut [Outgoing]) {
+        for jobs in outgoing.chunks_mut(SUBMISSIONS as usize) {
+            for (number, job) in jobs.iter_mut().enumerate() {
+                let Some(entry) = send_entry(job) else { continue };
+                // SAFETY: the bytes and the socket stay until the loop below has seen the send complete.
+                unsafe { self.0.submission().push(&entry.user_data(number as u64)) }.expect("the queue was empty");
+            }
+            let mut open = self.0.submission().len();
+            while open > 0 {
+                check_entered(self.0.submit_and_wait(1));
+                for completion in self.0.completion() {
+                    open -= 1;
+                    finish(&mut jobs[completion.user_data() as usize], completion.result());
+                }
+            }
+        }
+    }
+}
+
+fn entry(socket: i32, bytes: &[u8]) -> squeue::Entry {
+    let send = opcode::Send::new(Fd(socket), bytes.as_ptr(), bytes.len() as u32);
+    send.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL).build()
+}
+
+/// `None` if there is nothing to send.
+#[inline]
+pub fn send_entry(job: &mut Outgoing) -> Option<squeue::Entry> {
+    job.sent = Sent::Bytes(0);
+    (job.from < job.to).then(|| entry(job.socket, &job.bytes[job.from..job.to]))
+}
+
+/// Takes the result of io_uring_enter(2).
+pub fn check_entered(result: io::Result<usize>) {
+    match result {
+        Ok(_) => {}
+        // A signal has come, completions must be taken first, or memory is short for a moment.
+        Err(error) if [libc::EINTR, libc::EBUSY, libc::EAGAIN].map(Some).contains(&error.raw_os_error()) => {}
+        Err(error) => panic!("io_uring_enter on our own ring: {error}"),
+    }
+}
+
+#[inline]
+pub fn finish(job: &mut Outgoing, result: i32) {
+    match usize::try_from(result) {
+        Ok(count) if count == job.to - job.from => job.sent = Sent::Bytes(count),
+        Ok(count) => {
+            // Epoll reports room only after a send that has found none.
+            job.from += count;
+            send_one(job);
+            job.from -= count;
+            if let Sent::Bytes(more) = &mut job.sent {
+                *more += count;
+            }
+        }
+        Err(_) if [libc::EAGAIN, libc::EINTR, libc::ENOMEM].contains(&-result) => send_one(job),
+        Err(_) => job.sent = Sent::Failed,
+    }
+}
