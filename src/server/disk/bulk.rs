@@ -17,7 +17,7 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
-use std::task::{Poll, Waker};
+use std::task::{Poll, Wake as _, Waker};
 use std::time::Duration;
 use std::{future, io, thread};
 
@@ -34,6 +34,8 @@ use crate::executor::wake::Wake;
 /// it. So its timer for time slices never does, and tasks give way by themselves. For the rare other case another thread
 /// wakes the executor at this interval.
 const NUDGE: Duration = Duration::from_millis(100);
+/// While all tasks are idle, the executor is woken only for their timers.
+const IDLE_NUDGE: Duration = Duration::from_secs(5);
 
 /// Long enough to make glommio look for news.
 const MOMENT: Duration = Duration::from_micros(50);
@@ -96,7 +98,7 @@ impl Lane {
         awaited.await.expect("the thread lives as long as this lane")
     }
 
-    /// Waits for the next work. A timer in `news` may be late by a [`NUDGE`].
+    /// Waits for the next work. A timer in `news` may be late by an [`IDLE_NUDGE`].
     pub async fn idle<T>(&self, news: impl Future<Output = T>) -> T {
         match &self.alarm {
             Some(alarm) => alarm.idle(news).await,
@@ -165,15 +167,15 @@ impl Bulk {
         Port { requests, replies }
     }
 
-    /// Starts the tasks: on glommio if it `may_use_ring` and can start. Call this from a thread that may run on every
-    /// CPU of the process, because the new threads inherit its CPUs.
+    /// Starts the tasks: on glommio if it `may_use_ring` and can start. The new threads inherit the caller's CPUs.
     ///
     /// Errors: a thread could not be started.
     pub fn start(self, may_use_ring: bool) -> io::Result<()> {
-        let Some((executor, nudge)) = may_use_ring.then(start_executor).transpose()?.flatten() else {
+        let ((urgent, urgent_calls), (idle, idle_calls)) = (mpsc::channel::<Call>(), mpsc::channel::<Call>());
+        let Some((executor, nudge)) = may_use_ring.then(|| start_executor(urgent.clone())).transpose()?.flatten()
+        else {
             return self.tasks.into_iter().try_for_each(|(job, task)| start_thread(job, task));
         };
-        let ((urgent, urgent_calls), (idle, idle_calls)) = (mpsc::channel::<Call>(), mpsc::channel::<Call>());
         spawn("disk-names", true, move || call_and_nudge(&urgent_calls, &nudge))?;
         spawn("disk-idle", false, move || idle_calls.into_iter().for_each(|call| call()))?;
         let lane = |job: Job| Lane { calls: Some(if job.is_urgent() { &urgent } else { &idle }.clone()), alarm: None };
@@ -185,7 +187,7 @@ impl Bulk {
 type Placed = Vec<(Job, Task, Lane)>;
 
 /// Starts the executor, which then waits for its tasks. Returns also what wakes it. `None` if glommio cannot start.
-fn start_executor() -> io::Result<Option<(mpsc::Sender<Placed>, Waker)>> {
+fn start_executor(nudger: mpsc::Sender<Call>) -> io::Result<Option<(mpsc::Sender<Placed>, Arc<Alarm>)>> {
     let (started, outcome) = mpsc::channel();
     thread::Builder::new().name("disk".into()).spawn(move || {
         let Some(executor) = placement::glommio_executor(None) else { return };
@@ -193,7 +195,7 @@ fn start_executor() -> io::Result<Option<(mpsc::Sender<Placed>, Waker)>> {
             let (sender, tasks) = mpsc::channel::<Placed>();
             let main = lasting_waker().await;
             let nudge = Alarm::new(main.clone(), main.clone());
-            let _ = started.send((sender, nudge.clone().into()));
+            let _ = started.send((sender, nudge.clone()));
             let mut running = Vec::new();
             for placed in tasks.recv().into_iter().flatten() {
                 running.push(spawn_task(placed, main.clone()).await);
@@ -203,7 +205,9 @@ fn start_executor() -> io::Result<Option<(mpsc::Sender<Placed>, Waker)>> {
                 if running.is_empty() {
                     return Poll::Ready(());
                 }
-                nudge.sleep_while_idle(running.iter().map(|(_, alarm)| &**alarm));
+                if nudge.sleep_while_idle(running.iter().map(|(_, alarm)| &**alarm)) {
+                    let _ = nudger.send(Box::new(|| {}));
+                }
                 Poll::Pending
             })
             .await;
@@ -232,10 +236,12 @@ async fn lasting_waker() -> Waker {
     waker
 }
 
-fn call_and_nudge(calls: &mpsc::Receiver<Call>, executor: &Waker) {
+fn call_and_nudge(calls: &mpsc::Receiver<Call>, executor: &Arc<Alarm>) {
+    let mut pause = NUDGE;
     loop {
-        match calls.recv_timeout(NUDGE) {
+        match calls.recv_timeout(std::mem::replace(&mut pause, NUDGE)) {
             Ok(call) => call(),
+            Err(mpsc::RecvTimeoutError::Timeout) if executor.leave_asleep() => pause = IDLE_NUDGE,
             Err(mpsc::RecvTimeoutError::Timeout) => executor.wake_by_ref(),
             Err(mpsc::RecvTimeoutError::Disconnected) => return,
         }

@@ -12,6 +12,8 @@ use std::thread::{self, Thread};
 /// A task's waker that also ends the sleep of its thread.
 pub struct Alarm {
     is_idle: AtomicBool,
+    /// The thread sleeps, and nobody has been told so.
+    is_newly_asleep: AtomicBool,
     task: Waker,
     /// The task that runs [`Alarm::sleep_while_idle`].
     main: Waker,
@@ -29,7 +31,13 @@ impl Wake for Alarm {
 impl Alarm {
     /// Call this on the executor.
     pub fn new(task: Waker, main: Waker) -> Arc<Alarm> {
-        Arc::new(Alarm { is_idle: AtomicBool::new(false), task, main, thread: thread::current() })
+        Arc::new(Alarm {
+            is_idle: AtomicBool::new(false),
+            is_newly_asleep: AtomicBool::new(false),
+            task,
+            main,
+            thread: thread::current(),
+        })
     }
 
     /// Awaits `news` as a task without work.
@@ -47,11 +55,19 @@ impl Alarm {
         .await
     }
 
+    /// True once during each sleep of the thread.
+    pub fn leave_asleep(&self) -> bool {
+        self.is_newly_asleep.swap(false, SeqCst)
+    }
+
     /// For the main task: blocks the thread while all `tasks` are idle, until one of them or this alarm is woken.
-    pub fn sleep_while_idle<'a>(&'a self, tasks: impl Iterator<Item = &'a Alarm> + Clone) {
+    /// Returns whether a caller of [`Alarm::leave_asleep`] must be told that the sleep is over.
+    pub fn sleep_while_idle<'a>(&'a self, tasks: impl Iterator<Item = &'a Alarm> + Clone) -> bool {
+        self.is_newly_asleep.store(true, SeqCst);
         self.is_idle.store(true, SeqCst);
         while tasks.clone().chain([self]).all(|alarm| alarm.is_idle.load(SeqCst)) {
             thread::park();
         }
+        !self.leave_asleep()
     }
 }

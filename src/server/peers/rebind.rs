@@ -70,7 +70,8 @@ pub struct Rebinder {
     /// The addresses of this member's line, as far as they are known.
     pub(super) addresses: Vec<IpAddr>,
     for_members: Sender<Member>,
-    for_clients: Sender<Member>,
+    /// `None`: the port for clients never moves.
+    for_clients: Option<Sender<Member>>,
     changes: Arc<News<Change>>,
 }
 
@@ -98,7 +99,10 @@ impl Rebinder {
         let mut members = MemberPorts { ports, hosts, bound, found, lookup, changes: sender, lookups_out_of_reach: 0 };
         let mut clients = ClientPort { bound: client, tls_port, tls_mode, options, lookup, client_listeners };
         let for_members = keep_following(own.clone(), move |own, is_new| members.follow(own, is_new))?;
-        let for_clients = keep_following(own.clone(), move |own, is_new| clients.follow(own, is_new))?;
+        let may_move =
+            zoo_cfg.is_some() || own.client_socket().is_some_and(|(host, _)| host.parse::<IpAddr>().is_err());
+        let follow = move |own: &Member, is_new| clients.follow(own, is_new);
+        let for_clients = may_move.then(|| keep_following(own.clone(), follow)).transpose()?;
         Ok(Rebinder { zoo_cfg, own, addresses, for_members, for_clients, changes })
     }
 
@@ -278,7 +282,7 @@ impl Peers {
         if before.addresses != own.addresses {
             let _ = for_members.send(own.clone());
         }
-        if before.client != own.client {
+        if let Some(for_clients) = for_clients.as_ref().filter(|_| before.client != own.client) {
             let _ = for_clients.send(own.clone());
         }
         self.epochs.submit(Persist::Lists(zoo_cfg.clone(), lists));
