@@ -45,9 +45,13 @@ impl FromStr for CpuSet {
             }
             cpus.extend(first..=last);
         }
-        cpus.sort_unstable();
-        cpus.dedup();
-        Ok(CpuSet(cpus))
+        Ok(CpuSet::from_iter(cpus))
+    }
+}
+
+impl FromIterator<usize> for CpuSet {
+    fn from_iter<I: IntoIterator<Item = usize>>(cpus: I) -> CpuSet {
+        CpuSet(std::collections::BTreeSet::from_iter(cpus).into_iter().collect())
     }
 }
 

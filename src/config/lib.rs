@@ -7,6 +7,7 @@
 //! ensemble.rs     server.N, group, weight          gather.rs    which of several values counts
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
 //! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
+//! topology.rs, cgroup.rs   the host's CPUs         thread_plan.rs   all threads on those
 //! environment/    a container's variables as a zoo.cfg
 //! history_files.rs   the history's files in the configured directories
 //! lost_flags.rs   -D definitions that do not reach the server
@@ -17,6 +18,7 @@
 //! This crate does not know which code uses a setting, nor whether the machine can honour it.
 
 pub mod assemble;
+mod cgroup;
 mod console;
 pub mod cpuset;
 mod draft;
@@ -44,6 +46,8 @@ pub mod quorum;
 pub mod rewrite;
 mod script;
 mod secure;
+pub mod thread_plan;
+pub mod topology;
 mod value;
 
 use std::path::PathBuf;

@@ -149,7 +149,7 @@ impl Config {
         NonZeroU64::new(u64::try_from(mib).ok()? << 20)
     }
 
-    fn value(&self, key: &str) -> &str {
+    pub(super) fn value(&self, key: &str) -> &str {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }
 

@@ -10,6 +10,7 @@
 use std::path::Path;
 
 use super::assemble::Outside;
+use super::cgroup::{self, Version, text};
 use super::draft::Setting;
 use super::error::Place;
 
@@ -38,10 +39,9 @@ pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) ->
 
 /// The least of the machine's memory and of the limits of this process' control groups, in bytes.
 pub fn available(outside: &dyn Outside) -> Option<u64> {
-    let machine = meminfo(&text(outside, Path::new("/proc/meminfo")), "MemTotal");
-    let groups = text(outside, Path::new("/proc/self/cgroup"));
-    let mounts = text(outside, Path::new("/proc/self/mountinfo"));
-    let limits = mounts.lines().filter_map(|mount| group_limit(mount, &groups, outside));
+    let machine = meminfo(&text(outside, "/proc/meminfo"), "MemTotal");
+    let groups = cgroup::folders("memory", outside);
+    let limits = groups.iter().filter_map(|(version, folder)| group_limit(*version, folder, outside));
     // Version 1 writes a huge number for "none".
     limits.filter(|bytes| *bytes < 1 << 50).chain(machine).min()
 }
@@ -52,31 +52,14 @@ pub fn meminfo(table: &str, key: &str) -> Option<u64> {
     rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The lowest limit from this process' group upwards, if `mount` (a line of mountinfo) shows groups that limit memory.
-fn group_limit(mount: &str, groups: &str, outside: &dyn Outside) -> Option<u64> {
-    let (place, kind) = mount.split_once(" - ")?;
-    let (place, kind): (Vec<&str>, Vec<&str>) = (place.split(' ').collect(), kind.split(' ').collect());
-    let (root, top) = (Path::new(place.get(3)?), Path::new(place.get(4)?));
-    let has = |list: &str, controller: &str| list.split(',').any(|it| it == controller);
-    let (controller, files) = match kind[..] {
-        ["cgroup2", ..] => ("", ["memory.max", "memory.high"]),
+fn group_limit(version: Version, folder: &Path, outside: &dyn Outside) -> Option<u64> {
+    let files = match version {
+        Version::Two => ["memory.max", "memory.high"],
         // Only memory.stat tells of the groups above a container's own.
-        ["cgroup", _, options] if has(options, "memory") => ("memory", ["memory.limit_in_bytes", "memory.stat"]),
-        _ => return None,
+        Version::One => ["memory.limit_in_bytes", "memory.stat"],
     };
-    let own = groups.lines().find_map(|line| {
-        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        has(controllers, controller).then_some(Path::new(group))
-    })?;
-    let below = own.strip_prefix(root).unwrap_or(Path::new(""));
-    let limit_in = |file: &Path| -> Option<u64> {
-        text(outside, file).lines().find_map(|line| line.trim_start_matches("hierarchical_memory_limit ").parse().ok())
-    };
-    below.ancestors().flat_map(|group| files.map(|file| limit_in(&top.join(group).join(file)))).flatten().min()
-}
-
-fn text(outside: &dyn Outside, file: &Path) -> String {
-    String::from_utf8_lossy(&outside.read(file).unwrap_or_default()).into_owned()
+    let limit = |line: &str| line.trim_start_matches("hierarchical_memory_limit ").parse().ok();
+    files.iter().filter_map(|file| text(outside, folder.join(file)).lines().find_map(limit)).min()
 }
 
 #[cfg(test)]

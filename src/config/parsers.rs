@@ -279,13 +279,20 @@ pub(super) fn shards(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     Ok(())
 }
 
-pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
-    let cpus = setting.value.parse().map_err(|reason| {
+fn cpus(setting: &Setting) -> Result<super::CpuSet, super::ConfigError> {
+    setting.value.parse().map_err(|reason| {
         setting
             .wrong(format!("is not a list of CPUs: {reason}"), "write numbers and ranges, for example 1-7 or 0,2,4-6")
-    })?;
-    draft.config.cores.shard_cpus = Some(cpus);
+    })
+}
+
+pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    draft.config.cores.shard_cpus = Some(cpus(setting)?);
     Ok(())
+}
+
+pub(super) fn helper_cpus(_: &mut Draft, setting: &Setting) -> ConfigResult {
+    cpus(setting).map(drop)
 }
 
 pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> ConfigResult {

@@ -8,6 +8,7 @@
 //! ```
 //!
 //! The replication core is on the way of every write, so it gets a CPU to itself as soon as shards have two others.
+//! A server chooses these CPUs from its host's topology first (`thread_plan.rs`).
 
 use super::error::{ConfigError, ConfigErrorKind, Place};
 use super::model::CoresConfig;
@@ -57,16 +58,21 @@ pub fn placement(mask: &[usize], cores: &CoresConfig) -> Result<Placement, Confi
     let mut cpus = mask.to_vec();
     cpus.sort_unstable();
     cpus.dedup();
+    in_order(&cpus, cores)
+}
+
+/// As [`placement`], with the CPUs in the order in which they are to be taken.
+pub(super) fn in_order(cpus: &[usize], cores: &CoresConfig) -> Result<Placement, ConfigError> {
     if cpus.is_empty() {
         return Err(contradiction(
             "the affinity mask of this process is empty",
             "give it at least one CPU (taskset, cpuset)",
         ));
     }
-    check_cpus(&cpus, cores)?;
+    check_cpus(cpus, cores)?;
 
-    let replication_cpu = replication_cpu(&cpus, cores);
-    let candidates = shard_candidates(&cpus, replication_cpu, cores);
+    let replication_cpu = replication_cpu(cpus, cores);
+    let candidates = shard_candidates(cpus, replication_cpu, cores);
     let shard_count = cores.shards.unwrap_or(candidates.len());
 
     let mut placed = vec![Core { cpu: Some(replication_cpu), replica: true, shard: None, may_spin: false }];
@@ -94,7 +100,7 @@ fn apply_pinning(placed: &mut [Core], pin: bool) {
     }
 }
 
-fn check_cpus(mask: &[usize], cores: &CoresConfig) -> Result<(), ConfigError> {
+pub(super) fn check_cpus(mask: &[usize], cores: &CoresConfig) -> Result<(), ConfigError> {
     if !cores.pin && (cores.shard_cpus.is_some() || cores.replication_cpu.is_some()) {
         return Err(contradiction(
             "ringkeeper.pin=false leaves the CPUs to the kernel, but ringkeeper.shardCpus or ringkeeper.replicationCpu names some",
@@ -146,7 +152,7 @@ fn shard_candidates(mask: &[usize], replication_cpu: usize, cores: &CoresConfig)
     }
 }
 
-fn outside(key: &str, cpu: usize, mask: &[usize]) -> ConfigError {
+pub(super) fn outside(key: &str, cpu: usize, mask: &[usize]) -> ConfigError {
     let mask = mask.iter().map(usize::to_string).collect::<Vec<_>>().join(",");
     contradiction(
         format!("{key} names CPU {cpu}, which this process may not use"),
@@ -154,7 +160,7 @@ fn outside(key: &str, cpu: usize, mask: &[usize]) -> ConfigError {
     )
 }
 
-fn contradiction(problem: impl Into<String>, remedy: impl Into<String>) -> ConfigError {
+pub(super) fn contradiction(problem: impl Into<String>, remedy: impl Into<String>) -> ConfigError {
     ConfigError::new(ConfigErrorKind::Contradiction, None::<Place>, problem, remedy)
 }
 

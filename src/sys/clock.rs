@@ -8,9 +8,13 @@ use rustix::time::{ClockId, clock_gettime};
 /// Reads both clocks. CLOCK_BOOTTIME counts from the machine's start, so it is the same for all executors. It also
 /// counts while the machine is suspended, as a lease must.
 pub fn now() -> Now {
+    Now { mono: mono(), wall: wall() }
+}
+
+/// The first of them alone.
+pub fn mono() -> Instant {
     let mono = clock_gettime(ClockId::Boottime);
-    let micros = mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000;
-    Now { mono: Instant(micros), wall: wall() }
+    Instant(mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000)
 }
 
 fn wall() -> WallMs {

@@ -2,6 +2,7 @@
 //!
 //! Does not know: what is in a snapshot or a segment.
 
+pub mod affinity;
 pub mod cached_file;
 pub mod clock;
 pub mod durable;

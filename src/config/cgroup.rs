@@ -1,0 +1,41 @@
+//! Finds the control groups of this process, of version 1 or 2.
+
+use std::path::{Path, PathBuf};
+
+use super::assemble::Outside;
+
+#[derive(Clone, Copy)]
+pub(super) enum Version {
+    One,
+    Two,
+}
+
+/// The folders in which `controller` may limit this process: its own group's, and those above.
+pub(super) fn folders(controller: &str, outside: &dyn Outside) -> Vec<(Version, PathBuf)> {
+    let (groups, mounts) = (text(outside, "/proc/self/cgroup"), text(outside, "/proc/self/mountinfo"));
+    mounts.lines().filter_map(|mount| folders_below(mount, controller, &groups)).flatten().collect()
+}
+
+/// `mount` is a line of mountinfo.
+fn folders_below(mount: &str, controller: &str, groups: &str) -> Option<Vec<(Version, PathBuf)>> {
+    let (place, kind) = mount.split_once(" - ")?;
+    let (place, kind): (Vec<&str>, Vec<&str>) = (place.split(' ').collect(), kind.split(' ').collect());
+    let (root, top) = (Path::new(place.get(3)?), Path::new(place.get(4)?));
+    let has = |list: &str, controller: &str| list.split(',').any(|it| it == controller);
+    let (version, controller) = match kind[..] {
+        ["cgroup2", ..] => (Version::Two, ""),
+        ["cgroup", _, options] if has(options, controller) => (Version::One, controller),
+        _ => return None,
+    };
+    let own = groups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        has(controllers, controller).then_some(Path::new(group))
+    })?;
+    let below = own.strip_prefix(root).unwrap_or(Path::new(""));
+    Some(below.ancestors().map(|group| (version, top.join(group))).collect())
+}
+
+/// A file of the kernel; empty if it cannot be read.
+pub(super) fn text(outside: &dyn Outside, file: impl AsRef<Path>) -> String {
+    String::from_utf8_lossy(&outside.read(file.as_ref()).unwrap_or_default()).into_owned()
+}

@@ -1,0 +1,139 @@
+//! The CPUs of every thread of a server: a pure function of the topology and the settings.
+
+use super::Config;
+use super::cpuset::CpuSet;
+use super::error::ConfigError;
+use super::model::CoresConfig;
+use super::placement::{Placement, check_cpus, contradiction, in_order, outside};
+use super::topology::{Cpu, Topology};
+
+/// Each shard has an index of the tree and applies every write, so a large host must not get many by itself.
+pub const DEFAULT_SHARDS_MAX: usize = 4;
+
+pub const JOURNAL_KEY: &str = "ringkeeper.journalCpus";
+pub const BACKGROUND_KEY: &str = "ringkeeper.backgroundCpus";
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ThreadPlan {
+    pub executors: Placement,
+    /// `None`: the kernel places all threads.
+    pub helpers: Option<HelperCpus>,
+}
+
+/// The CPUs of the threads that are no executors.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct HelperCpus {
+    pub journal: CpuSet,
+    pub background: CpuSet,
+}
+
+impl ThreadPlan {
+    /// Errors: as [`placement`](super::placement()), also for the CPUs of the helpers.
+    pub fn new(topology: &Topology, config: &Config) -> Result<ThreadPlan, ConfigError> {
+        let mask = topology.select(|_| true);
+        check_cpus(mask.as_slice(), &config.cores)?;
+        check_helper_cpus(&mask, config)?;
+        let executors = executors(topology, config)?;
+        Ok(ThreadPlan { helpers: HelperCpus::beside(&executors, topology, config), executors })
+    }
+}
+
+/// Whether a setting names any CPU.
+pub fn names_cpus(config: &Config) -> bool {
+    config.cores.shard_cpus.is_some()
+        || config.cores.replication_cpu.is_some()
+        || [JOURNAL_KEY, BACKGROUND_KEY].iter().any(|key| named(config, key).is_some())
+}
+
+fn named(config: &Config, key: &str) -> Option<CpuSet> {
+    config.value(key).parse().ok()
+}
+
+fn check_helper_cpus(mask: &CpuSet, config: &Config) -> Result<(), ConfigError> {
+    for key in [JOURNAL_KEY, BACKGROUND_KEY] {
+        let Some(cpus) = named(config, key) else { continue };
+        if !config.cores.pin {
+            let problem = format!("ringkeeper.pin=false leaves the CPUs to the kernel, but {key} names some");
+            return Err(contradiction(problem, "remove one or the other"));
+        }
+        if let Some(cpu) = cpus.as_slice().iter().find(|cpu| !mask.contains(**cpu)) {
+            return Err(outside(key, *cpu, mask.as_slice()));
+        }
+    }
+    Ok(())
+}
+
+/// Executors keep off the CPUs that are named for helpers only, unless no others are left.
+fn without_helpers(topology: &Topology, config: &Config) -> Topology {
+    let (cores, helpers) = (&config.cores, [JOURNAL_KEY, BACKGROUND_KEY].map(|key| named(config, key)));
+    let mut rest = topology.clone();
+    rest.cpus.retain(|&Cpu { number, .. }| {
+        cores.replication_cpu == Some(number)
+            || cores.shard_cpus.iter().any(|cpus| cpus.contains(number))
+            || !helpers.iter().flatten().any(|cpus| cpus.contains(number))
+    });
+    if rest.cpus.is_empty() { topology.clone() } else { rest }
+}
+
+fn executors(topology: &Topology, config: &Config) -> Result<Placement, ConfigError> {
+    let cores = &config.cores;
+    let (free, rationed) = (without_helpers(topology, config), topology.rationed());
+    // Replication stays near a journal that has been placed.
+    let journal = named(config, JOURNAL_KEY).and_then(|cpus| topology.get(*cpus.as_slice().first()?));
+    let near_journal =
+        journal.and_then(|it| free.cpus.iter().copied().min_by_key(|cpu| (cpu.node != it.node, cpu.core != it.core)));
+    let first = cores.replication_cpu.or_else(|| cores.shard_cpus.as_ref()?.as_slice().first().copied());
+    let Some(first) = first.and_then(|cpu| free.get(cpu)).or(near_journal).or(free.best()) else {
+        return in_order(&[], cores);
+    };
+    let mut order = free.order_from(first);
+    if cores.shards.is_none() && cores.shard_cpus.is_none() {
+        let in_node = free.select(|cpu| cpu.node == first.node).len();
+        order.truncate(in_node.min(1 + DEFAULT_SHARDS_MAX).min(rationed.unwrap_or(usize::MAX)));
+    }
+    // Under a quota the CPUs are shared with other groups, whose servers would all choose the same ones.
+    let is_pin_set = config.effective.iter().any(|it| it.key == "ringkeeper.pin" && it.place.is_some());
+    let wants_pinning = is_pin_set || names_cpus(config) || cores.spin_before_park_us > 0;
+    let pin = cores.pin && (wants_pinning || rationed.is_none());
+    in_order(&order, &CoresConfig { pin, ..cores.clone() })
+}
+
+impl HelperCpus {
+    /// `None` if the executors are not pinned.
+    pub fn beside(executors: &Placement, topology: &Topology, config: &Config) -> Option<HelperCpus> {
+        let replica = topology.get(executors.cores[executors.replica_index()].cpu?)?;
+        let taken = CpuSet::from_iter(executors.cores.iter().filter_map(|core| core.cpu));
+        let is_near = |cpu: &Cpu| cpu.node == replica.node;
+        let is_spare = |cpu: &Cpu| is_near(cpu) && !taken.contains(cpu.number);
+        let first_of = |choices: &[&dyn Fn(&Cpu) -> bool]| {
+            choices.iter().map(|choice| topology.select(choice)).find(|cpus| !cpus.is_empty())
+        };
+        let background = named(config, BACKGROUND_KEY);
+
+        // An operator who has named the shards' CPUs has left the other cores to something else, such as interrupts.
+        let suits_journal = |cpu: &Cpu| {
+            is_spare(cpu)
+                && cpu.is_isolated == replica.is_isolated
+                && (config.cores.shard_cpus.is_none() || cpu.core == replica.core)
+                && !background.iter().any(|cpus| cpus.contains(cpu.number))
+        };
+        let suitable =
+            topology.order_from(replica).into_iter().filter_map(|cpu| topology.get(cpu)).filter(suits_journal);
+        let own = suitable.min_by_key(|cpu| cpu.core != replica.core).or(replica.is_isolated.then_some(replica));
+        let journal = named(config, JOURNAL_KEY)
+            .or_else(|| first_of(&[&|cpu| Some(*cpu) == own, &|cpu| is_near(cpu) && taken.contains(cpu.number)]))?;
+
+        // The scheduler does not spread threads over isolated CPUs. Beside a single shard they need both CPUs.
+        let is_free = |cpu: &Cpu| is_spare(cpu) && !journal.contains(cpu.number);
+        let background = background.or_else(|| {
+            first_of(&[
+                &|cpu| is_free(cpu) && !cpu.is_isolated,
+                &|cpu| replica.is_isolated && !cpu.is_isolated,
+                &is_free,
+                &|cpu| is_near(cpu) && *cpu != replica && taken.len() > 2,
+                &is_near,
+            ])
+        })?;
+        Some(HelperCpus { journal, background })
+    }
+}

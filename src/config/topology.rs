@@ -1,0 +1,99 @@
+//! The CPUs that this process may use, as /sys and its control group describe them. Without these files each CPU counts
+//! as a core of the only node.
+
+use std::cmp::Reverse;
+use std::path::Path;
+
+use super::assemble::Outside;
+use super::cgroup::{self, Version, text};
+use super::cpuset::CpuSet;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Cpu {
+    pub number: usize,
+    /// The lowest number among the hardware threads of its core.
+    pub core: usize,
+    pub node: usize,
+    /// The scheduler moves no thread to it or from it (`isolcpus`).
+    pub is_isolated: bool,
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Topology {
+    /// Ascending.
+    pub cpus: Vec<Cpu>,
+    /// The control group's CPU time, in CPUs.
+    pub quota: Option<f64>,
+}
+
+impl Topology {
+    /// `mask`: the affinity mask of the process.
+    pub fn read(mask: &[usize], outside: &dyn Outside) -> Topology {
+        let list = |file: &str| listed(outside, &format!("/sys/devices/system/{file}"));
+        let (isolated, nodes) = (list("cpu/isolated"), list("node/online"));
+        let nodes =
+            Vec::from_iter(nodes.as_slice().iter().map(|node| (*node, list(&format!("node/node{node}/cpulist")))));
+        let describe = |&number: &usize| Cpu {
+            number,
+            core: *list(&format!("cpu/cpu{number}/topology/thread_siblings_list"))
+                .as_slice()
+                .first()
+                .unwrap_or(&number),
+            node: nodes.iter().find(|(_, cpus)| cpus.contains(number)).map_or(0, |(node, _)| *node),
+            is_isolated: isolated.contains(number),
+        };
+        let groups = cgroup::folders("cpu", outside);
+        Topology {
+            cpus: CpuSet::from_iter(mask.iter().copied()).as_slice().iter().map(describe).collect(),
+            quota: groups.iter().filter_map(|(version, folder)| quota(*version, folder, outside)).reduce(f64::min),
+        }
+    }
+
+    pub fn get(&self, number: usize) -> Option<Cpu> {
+        self.cpus.iter().copied().find(|cpu| cpu.number == number)
+    }
+
+    pub fn select(&self, is_wanted: impl Fn(&Cpu) -> bool) -> CpuSet {
+        self.cpus.iter().filter(|cpu| is_wanted(cpu)).map(|cpu| cpu.number).collect()
+    }
+
+    /// How many CPUs the quota keeps busy, if those are not all.
+    pub fn rationed(&self) -> Option<usize> {
+        self.quota.map(|cpus| cpus.ceil() as usize).filter(|cpus| *cpus < self.cpus.len())
+    }
+
+    /// The CPU for replication: an isolated one, or else one of the node that has most.
+    pub fn best(&self) -> Option<Cpu> {
+        let beside = |cpu: &Cpu| self.cpus.iter().filter(|other| other.node == cpu.node).count();
+        self.cpus.iter().copied().min_by_key(|cpu| (!cpu.is_isolated, Reverse(beside(cpu))))
+    }
+
+    /// All CPUs, in the order in which executors take them. `first` is followed by its node. Within a node whole cores
+    /// come before their siblings, and the siblings of `first` last.
+    pub fn order_from(&self, first: Cpu) -> Vec<usize> {
+        let mut order = self.cpus.clone();
+        order.sort_by_cached_key(|cpu| {
+            let thread = self.cpus.iter().filter(|other| other.core == cpu.core && other.number < cpu.number).count();
+            let distance = (cpu.node != first.node, cpu.node, cpu.is_isolated != first.is_isolated);
+            (*cpu != first, distance, cpu.core == first.core, thread)
+        });
+        order.iter().map(|cpu| cpu.number).collect()
+    }
+}
+
+/// A file of the kernel with a list of numbers; empty if there is none.
+pub fn listed(outside: &dyn Outside, file: &str) -> CpuSet {
+    text(outside, file).parse().unwrap_or_else(|_| CpuSet::from_iter([]))
+}
+
+fn quota(version: Version, folder: &Path, outside: &dyn Outside) -> Option<f64> {
+    let both = match version {
+        Version::Two => text(outside, folder.join("cpu.max")),
+        Version::One => {
+            ["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|file| text(outside, folder.join(file))).join(" ")
+        }
+    };
+    // No quota is "max" or -1.
+    let mut numbers = both.split_whitespace().map(|number| number.parse::<u64>().ok().filter(|it| *it > 0));
+    Some(numbers.next()?? as f64 / numbers.next()?? as f64)
+}
