@@ -14,7 +14,7 @@ use ringkeeper_zab::View;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::history::{Pulse, clock};
+use super::history::{Executor, Pulse, clock};
 use super::user::User;
 use super::{Answer, Console, aside, locked};
 use crate::control::{Failure, readiness};
@@ -52,6 +52,7 @@ pub(super) struct Row {
     sync_ms: Option<f64>,
     latency_ms: Option<f64>,
     connections: Option<u64>,
+    executors: Vec<Executor>,
 }
 
 impl Row {
@@ -74,6 +75,7 @@ impl Row {
             version: ours.or(version).and_then(|it| it.split(['-', ',']).next()).map(str::to_owned),
             zxid: field("Zxid").map(str::to_owned).or_else(|| pulse?.zxid.clone()),
             uptime_ms: pulse.and_then(|it| it.uptime_ms),
+            executors: pulse.map(|it| it.executors.clone()).unwrap_or_default(),
             sync_ms: pulse.and_then(|it| it.sync_ms),
             latency_ms: field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
             connections: field("Connections").and_then(|it| it.parse().ok()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::Query;
+use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics, Summary};
 use ringkeeper_state::mail::{ReplicaReport, Report, ShardReport, Spread, SurveyKind};
 use serde::{Deserialize, Serialize};
@@ -220,6 +221,26 @@ pub(super) struct Pulse {
     /// What it has seen happen.
     #[serde(default)]
     pub events: Vec<Event>,
+    #[serde(default)]
+    pub executors: Vec<Executor>,
+}
+
+/// The last second of an executor.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Executor {
+    name: String,
+    cpu: Option<usize>,
+    connections: usize,
+    busy_percent: Option<u64>,
+    mailbox_wait_us: Option<u64>,
+}
+
+impl From<ExecutorLoad> for Executor {
+    fn from(ExecutorLoad { name, cpu, connections, recent, .. }: ExecutorLoad) -> Executor {
+        let [time, busy, waited] = [recent.time, recent.busy, recent.mail_wait].map(|it| it.as_micros() as u64);
+        let (busy_percent, mailbox_wait_us) = ((100 * busy).checked_div(time), waited.checked_div(recent.mail_batches));
+        Executor { name, cpu, connections, busy_percent, mailbox_wait_us }
+    }
 }
 
 pub(super) fn clock() -> i64 {
@@ -236,6 +257,7 @@ impl Pulse {
             zxid: Some(replica.last_zxid.to_string()),
             uptime_ms: Some(replica.uptime_ms),
             events: locked(&console.state.timeline).events.iter().filter(|it| it.is_exact).cloned().collect(),
+            executors: console.control.machines.loads().into_iter().map(Executor::from).collect(),
         }
     }
 }

@@ -13,7 +13,8 @@
  * @typedef {{
  *   id: string, role: string, serves: boolean, is_down: boolean, is_voter: boolean, is_apache: boolean, address?: string, trouble?: string, must_stay?: string,
  *   version?: string, line?: string, console?: string, zxid?: string, behind?: number, sync_ms?: number, latency_ms?: number,
- *   connections?: number, uptime_ms?: number }} Member
+ *   connections?: number, uptime_ms?: number, executors: Executor[] }} Member
+ * @typedef {{ name: string, cpu?: number, connections: number, busy_percent?: number, mailbox_wait_us?: number }} Executor
  * @typedef {{ began: number, cause: string, former?: string, leader?: string, epoch?: number, took_ms?: number }} Election
  * @typedef {{ at: number, kind: 'down' | 'up' | 'added' | 'changed' | 'removed', member: string, line?: string, is_exact: boolean }} MemberEvent
  * @typedef {{

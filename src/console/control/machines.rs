@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_machines::replica::{self, Replica};
 use ringkeeper_machines::shard::{self, Shard, WatchList};
 use ringkeeper_state::mail::metrics::{Counter, Metrics};
@@ -47,6 +48,7 @@ struct Executors {
     shards: Vec<CallQueue<Shard, shard::Effects>>,
     /// For each kind of survey in progress, the callers that wait for the next one.
     waiting: Mutex<Vec<(SurveyKind, Vec<Waiter>)>>,
+    loads: OnceLock<Vec<Arc<Mutex<ExecutorLoad>>>>,
 }
 
 type Waiter = oneshot::Sender<Result<Arc<Report>, Unanswered>>;
@@ -90,7 +92,25 @@ impl Machines {
         shards: Vec<CallSender<Shard, shard::Effects>>,
     ) {
         let shards = shards.into_iter().map(CallQueue::new).collect();
-        self.0.get_or_init(|| Executors { replica: CallQueue::new(replica), shards, waiting: Mutex::default() });
+        self.0.get_or_init(|| Executors {
+            replica: CallQueue::new(replica),
+            shards,
+            waiting: Mutex::default(),
+            loads: OnceLock::new(),
+        });
+    }
+
+    /// The executors keep these up to date. To be called after [`Machines::connect`].
+    #[doc(hidden)]
+    pub fn show_loads(&self, loads: Vec<Arc<Mutex<ExecutorLoad>>>) {
+        if let Some(executors) = self.0.get() {
+            executors.loads.get_or_init(|| loads);
+        }
+    }
+
+    pub(crate) fn loads(&self) -> Vec<ExecutorLoad> {
+        let loads = self.0.get().and_then(|executors| executors.loads.get()).into_iter().flatten();
+        loads.map(|load| load.lock().expect("no holder panics").clone()).collect()
     }
 
     fn executors(&self) -> Result<&Executors, Unanswered> {

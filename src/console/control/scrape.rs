@@ -7,7 +7,7 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use ringkeeper_config::HttpConfig;
-use ringkeeper_machines::admin::{Exporter, Process};
+use ringkeeper_machines::admin::{Exporter, Process, scrape_executors};
 use ringkeeper_state::mail::SurveyKind;
 use ringkeeper_wire::base;
 use rustix::time::{ClockId, clock_gettime};
@@ -38,6 +38,7 @@ pub(super) async fn metrics(State(control): State<Control>) -> Result<impl IntoR
     let process = control.config.http.exports_process.then(|| process(scrapes.started_wall)).flatten();
     let now = base::Instant(scrapes.started.elapsed().as_micros() as u64);
     let text = scrapes.exporter.lock().expect("no holder panics").scrape(&report, process.as_ref(), now);
+    let text = text + &scrape_executors(&control.machines.loads());
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
 }
 

@@ -13,6 +13,7 @@
 //! Does not know: sockets, or how the numbers are counted.
 
 mod audit;
+mod executors;
 pub mod fields;
 mod gauges;
 mod lists;
@@ -24,7 +25,8 @@ mod survey;
 mod watch_text;
 
 pub use audit::{AuditLine, audit_lines};
-pub use prometheus::{Exporter, Metric, Process, catalogue};
+pub use executors::{ExecutorLoad, Work};
+pub use prometheus::{Exporter, Metric, Process, catalogue, scrape_executors};
 pub use render::{not_whitelisted, render};
 pub use ringkeeper_state::words::{KeeperFlags, KeeperWord, Whitelist, Word};
 pub use survey::{Gathered, Survey};

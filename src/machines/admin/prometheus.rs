@@ -10,6 +10,7 @@ use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
 use ringkeeper_state::mail::{Report, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
+use super::executors::ExecutorLoad;
 use super::gauges::{GAUGES, GaugeInputs, OWN_GAUGES, QUOTA_GAUGES, by_namespace};
 use super::monitor::{CoreMetrics, PER_NAMESPACE};
 
@@ -32,7 +33,29 @@ pub struct Metric {
 
 /// Every family that a server may export.
 pub fn catalogue() -> Vec<Metric> {
-    Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0)).families
+    let page = Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0));
+    [page.families, executors(&[]).families].concat()
+}
+
+/// The part of a scrape that no machine knows.
+pub fn scrape_executors(loads: &[ExecutorLoad]) -> String {
+    executors(loads).text
+}
+
+fn executors(loads: &[ExecutorLoad]) -> Page {
+    let mut page = Page::default();
+    let help = "time in which an executor neither slept nor spun; its rate is the busy share";
+    page.family("ringkeeper_executor_busy_seconds_total", "counter", help);
+    loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.total.busy.as_secs_f64()));
+    page.family("ringkeeper_executor_connections", "gauge", "client connections of an executor");
+    loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.connections));
+    let help = "how long a batch from another executor has waited for this one";
+    page.family("ringkeeper_executor_mailbox_wait_seconds", "summary", help);
+    for ExecutorLoad { name, total, .. } in loads {
+        page.sample("_count", &[("executor", name)], total.mail_batches);
+        page.sample("_sum", &[("executor", name)], total.mail_wait.as_secs_f64());
+    }
+    page
 }
 
 /// The operating system's numbers for the process.

@@ -1,4 +1,4 @@
-// One member: its state, its busiest clients, and what has happened to it.
+// One member: its state, its executors, its busiest clients, and what has happened to it.
 
 import { html } from '../vendor/preact.js';
 import { useApi } from '../api.js';
@@ -9,7 +9,7 @@ import { Timeline } from '../timeline.js';
 import { sessionColumns } from './clients.js';
 import { Role, software } from './ensemble.js';
 
-/** @import { Ensemble, Member, PageProps } from '../types.js' */
+/** @import { Column, Ensemble, Executor, Member, PageProps } from '../types.js' */
 
 const CLIENTS_SHOWN = 10;
 
@@ -45,6 +45,22 @@ const State = ({ ensemble, member }) => html`
     ]} />
   </section>`;
 
+/** @type {Column<Executor>[]} */
+const EXECUTOR_COLUMNS = [
+  ['Executor', it => plain(it.name), 'bare'],
+  ['CPU', it => it.cpu ?? 'any', 'number'],
+  ['Busy', it => (it.busy_percent == null ? '–' : `${it.busy_percent} %`), 'number'],
+  ['Connections', it => count(it.connections), 'number'],
+  ['Mailbox wait', it => (it.mailbox_wait_us == null ? '–' : `${count(it.mailbox_wait_us)} µs`), 'number'],
+];
+
+/** @param {{ rows: Executor[] }} props */
+const Executors = ({ rows }) => rows.length > 0 && html`
+  <${Card} title="Executors">
+    <${Table} label="Executors" columns=${EXECUTOR_COLUMNS} rows=${rows} />
+    <p class="foot">Of the last second. <${Manual} topic="tuning">What to tune<//></p>
+  <//>`;
+
 /** @param {PageProps} props */
 export default function MemberPage({ rest, me, ensemble }) {
   const id = rest.slice(1);
@@ -52,6 +68,7 @@ export default function MemberPage({ rest, me, ensemble }) {
   /** @param {Ensemble} it */
   const show = it => html`
     ${member ? html`<${State} ensemble=${it} member=${member} />` : html`<${Notice} tone="warning">The list has no such member.<//>`}
+    <${Executors} rows=${member?.executors ?? []} />
     ${member?.serves && html`<${Clients} key=${id} id=${it.is_standalone ? undefined : id} />`}
     ${!it.is_standalone && html`<${Timeline} ensemble=${it} member=${id} />`}`;
   return html`
