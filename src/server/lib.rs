@@ -44,6 +44,7 @@ pub use clients::keyring::Keyring;
 pub use disk::epochs::{read as read_epochs, write as write_epoch};
 pub use disk::files::{DataDirs, Lock, LockError};
 pub use disk::identity::{IdentityError, Label};
+pub use disk::journal_file::JournalFile;
 pub use disk::journal_thread::ask_for_short_slices;
 pub use disk::set_aside::{REPLACED_KEPT, SetAside};
 pub use executor::backend::IoBackend;

@@ -188,6 +188,7 @@ def the_timeline_has_what_happened_while_nobody_looked(_, browser):
         expect(strip(page)).to_have_attribute("data-tone", "good")
         its_own = f"http://127.0.0.1:{victim.admin}/#/member/{victim.sid}"
         expect(page.get_by_role("link", name="Open its console")).to_have_attribute("href", its_own)
+        expect(page.get_by_role("group", name="Executors").locator("tbody tr").first).to_contain_text("%")
         restore_own_backup(cluster.leader())
         cluster.wait_serving()
         expect(go(page, "ensemble").locator(".timeline")).to_contain_text("A backup was restored")

@@ -153,6 +153,11 @@ impl ClientSockets {
         })
     }
 
+    /// The connections that this shard has been given.
+    pub fn count(&self) -> usize {
+        self.load.load(Relaxed)
+    }
+
     /// Takes in a connection that has been admitted and counted.
     pub fn open(
         &mut self,

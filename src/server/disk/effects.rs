@@ -35,6 +35,8 @@ pub struct DiskSettings {
     pub open_segment: Arc<OpenSegment>,
     /// `ringkeeper.packJournal`.
     pub packs: bool,
+    /// `None`: the journal's thread has the CPUs of the thread that starts it.
+    pub journal_cpus: Option<ringkeeper_config::CpuSet>,
 }
 
 /// The longest time of a write on a good disk.
@@ -179,6 +181,7 @@ mod tests {
         std::fs::create_dir_all(file.parent().unwrap()).unwrap();
         std::fs::write(&file, vec![0; blocks * limits::BLOCK_BYTES]).unwrap();
         let settings = DiskSettings {
+            journal_cpus: None,
             dirs,
             force_sync: true,
             slow_write: Duration::from_secs(60),

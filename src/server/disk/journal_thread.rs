@@ -27,6 +27,7 @@ use super::files::error_with_advice;
 use super::journal_file::JournalFile;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
+use crate::executor::placement::pin;
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.
@@ -68,8 +69,7 @@ impl std::fmt::Display for JournalError {
 }
 
 impl JournalThread {
-    /// Starts the thread. Call it from a thread that may run on every CPU of the process, because the new thread
-    /// inherits its CPUs. `executor` is woken when there is news.
+    /// Starts the thread. `executor` is woken when there is news.
     ///
     /// Errors: the thread could not be started.
     pub fn start(
@@ -81,6 +81,7 @@ impl JournalThread {
         let shared = Arc::new(Shared { batches: Queue::default(), news: News::new(executor), activity });
         let theirs = shared.clone();
         std::thread::Builder::new().name("journal".into()).spawn(move || {
+            settings.journal_cpus.iter().for_each(|cpus| pin(None, cpus.as_slice()));
             ask_for_short_slices();
             let mut writer = Writer { settings, open: None, packer };
             while let Some(batch) = theirs.batches.next() {

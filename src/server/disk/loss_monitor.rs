@@ -97,9 +97,12 @@ pub struct LossMonitor {
     open_segment: Arc<OpenSegment>,
 }
 
+type Chore = Box<dyn FnMut() + Send>;
+
 /// The handle of the thread.
 pub struct MonitorHandle {
-    ending: mpsc::Sender<()>,
+    /// The thread ends when this is dropped.
+    ending: mpsc::Sender<Chore>,
     ended: mpsc::Receiver<()>,
 }
 
@@ -117,8 +120,11 @@ impl LossMonitor {
         let ((ending, is_ending), (has_ended, ended)) = (mpsc::channel(), mpsc::channel());
         std::thread::Builder::new().name("data-watch".into()).spawn(move || {
             let _until_the_end = has_ended;
+            let mut chores: Vec<Chore> = Vec::new();
             loop {
-                let is_last = is_ending.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout);
+                chores.iter_mut().for_each(|chore| chore());
+                let is_last =
+                    is_ending.recv_timeout(INTERVAL).map(|it| chores.push(it)) == Err(RecvTimeoutError::Disconnected);
                 if let Some((folder, what)) = self.loss() {
                     let why = format!("{what} under the running server, so its writes would not be found again");
                     tracing::error!(code = "RK2012", "{why}");
@@ -149,6 +155,11 @@ impl LossMonitor {
 }
 
 impl MonitorHandle {
+    /// The thread runs `chore` now and after each check. It may wait only for the disks that the check waits for.
+    pub fn add_chore(&self, chore: Chore) {
+        let _ = self.ending.send(chore);
+    }
+
     /// Checks once more: the server may have ended because of the loss, or right after it.
     pub fn finish(self) {
         drop(self.ending);

@@ -33,7 +33,7 @@ pub mod epochs;
 pub mod files;
 pub mod identity;
 mod idle;
-mod journal_file;
+pub mod journal_file;
 #[allow(unsafe_code)]
 pub mod journal_thread;
 pub mod loss_monitor;

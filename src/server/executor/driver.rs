@@ -30,7 +30,8 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
 use super::machines::{MachineCalls, ReplicaMachine, ShardMachine};
-use super::mailbox::{Inbox, Route, send_together};
+use super::mailbox::{Inbox, Route, send_together, take_waits};
+use super::meter::Meter;
 use super::stop::{Phase, Stop};
 use super::wake::Wake;
 use crate::clients::accept::{Acceptor, Arrival};
@@ -194,13 +195,16 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     }
 
     /// Runs turns until the server stops. `boot`: the replica's first effects.
-    pub fn run(mut self, boot: replica::Effects) {
+    pub fn run(mut self, boot: replica::Effects, mut meter: Meter) {
         self.replica_out = boot;
         self.carry_out_replica(clock::now());
         let mut busy_at = clock::now().mono;
         loop {
             let now = clock::now();
             let phase = self.stop.phase();
+            if meter.is_due(now.mono) {
+                self.publish_load(&mut meter, now.mono);
+            }
             let busy = self.turn(now, phase);
             self.replica.iter_mut().for_each(|replica| replica.disk.note_writer.update(replica.machine.ledger()));
             if self.has_ended(now, phase) {
@@ -209,14 +213,24 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             if busy {
                 busy_at = now.mono;
             }
+            let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
+            if busy || !may_spin {
+                meter.on_busy(now.mono, clock::mono());
+            }
             if let Some(replica) = &self.replica {
                 replica.disk.end_turn();
             }
-            let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
             if !(self.work_left || may_spin) {
                 self.wait(phase);
             }
         }
+    }
+
+    #[cold]
+    fn publish_load(&mut self, meter: &mut Meter, now: Instant) {
+        self.shard.iter_mut().flat_map(|it| &mut it.from_replica).for_each(|inbox| meter.on_mail(take_waits(inbox)));
+        self.replica.iter_mut().flat_map(|it| &mut it.from_shards).for_each(|inbox| meter.on_mail(take_waits(inbox)));
+        meter.publish(self.shard.as_ref().map_or(0, |shard| shard.sockets.count()), now);
     }
 
     /// Does all work that is there now. Returns whether there was any.
@@ -386,7 +400,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if !self.replica_backlog.is_empty() {
             busy = true;
             feed_replica(&mut replica.machine, &mut self.replica_backlog, now, out);
-            replica.machine.on_ordered(clock::now().mono);
+            replica.machine.on_ordered(clock::mono());
         }
         replica.disk.take_news(&mut self.news);
         for news in self.news.drain(..) {

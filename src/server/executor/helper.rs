@@ -17,9 +17,8 @@ pub struct Helper<Request, Reply> {
 }
 
 impl<Request: Send + 'static, Reply: Send + 'static> Helper<Request, Reply> {
-    /// Starts the thread. `work` must return when the channel of requests is closed. Call this from a thread that may run
-    /// on every CPU of the process, because the new thread inherits its CPUs. Blocking work must not have to wait for
-    /// the executor's CPU.
+    /// Starts the thread. `work` must return when the channel of requests is closed. No executor may call this,
+    /// because the new thread inherits the caller's CPUs.
     ///
     /// Errors: the thread could not be started.
     pub fn start(

@@ -16,6 +16,7 @@
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
+use std::time::{Duration, Instant};
 
 use super::sync::atomic::AtomicUsize;
 use super::sync::atomic::Ordering::{Acquire, Release};
@@ -35,6 +36,8 @@ struct Mail<T> {
     queue: Vec<T>,
     /// The sender has more messages, and must be woken when there is room.
     starved: bool,
+    /// When the oldest message of the queue was delivered.
+    since: Option<Instant>,
 }
 
 impl<T> Shared<T> {
@@ -55,20 +58,21 @@ pub struct Outbox<T> {
 pub struct Inbox<T> {
     shared: Arc<Shared<T>>,
     spare: Vec<T>,
+    waits: (u64, Duration),
 }
 
 /// A mailbox for at most `capacity` undelivered messages, from the executor of `sender` to that of `receiver`.
 pub fn mailbox<T>(capacity: usize, sender: &Arc<Wake>, receiver: &Arc<Wake>) -> (Outbox<T>, Inbox<T>) {
     assert!(capacity > 0);
     let shared = Arc::new(Shared {
-        state: Mutex::new(Mail { queue: Vec::new(), starved: false }),
+        state: Mutex::new(Mail { queue: Vec::new(), starved: false, since: None }),
         waiting: AtomicUsize::new(0),
         capacity,
         receiver: receiver.clone(),
         sender: sender.clone(),
     });
     let outbox = Outbox { shared: shared.clone(), batch: VecDeque::new(), blocked: false };
-    (outbox, Inbox { shared, spare: Vec::new() })
+    (outbox, Inbox { shared, spare: Vec::new(), waits: Default::default() })
 }
 
 impl<T> Outbox<T> {
@@ -87,6 +91,7 @@ impl<T> Outbox<T> {
         let room = self.shared.capacity.saturating_sub(state.queue.len());
         let count = room.min(self.batch.len());
         state.queue.extend(self.batch.drain(..count));
+        state.since.get_or_insert_with(Instant::now);
         self.blocked = !self.batch.is_empty();
         state.starved = self.blocked;
         self.shared.waiting.store(state.queue.len(), Release);
@@ -131,6 +136,7 @@ pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>
         if fits {
             sent += batch.len();
             state.queue.extend(batch.drain(..));
+            state.since.get_or_insert_with(Instant::now);
             shared.waiting.store(state.queue.len(), Release);
         }
     }
@@ -154,14 +160,21 @@ impl<T> Inbox<T> {
             let mut state = self.shared.lock();
             std::mem::swap(&mut state.queue, &mut self.spare);
             self.shared.waiting.store(0, Release);
-            let starved = std::mem::take(&mut state.starved);
+            let (starved, since) = (std::mem::take(&mut state.starved), state.since.take());
             drop(state);
+            self.waits.0 += 1;
+            self.waits.1 += since.map_or(Duration::ZERO, |since| since.elapsed());
             if starved {
                 self.shared.sender.wake();
             }
         }
         self.spare.drain(..)
     }
+}
+
+/// How many batches were drained since the last call, and the sum of their oldest messages' waits.
+pub fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
+    std::mem::take(&mut inbox.waits)
 }
 
 /// How messages reach another state machine.

@@ -7,6 +7,7 @@
 //! | `engine/` | epoll, io_uring and timers |
 //! | `placement.rs`, `backend.rs` | starts the thread on its CPU; says which engine it got, and why |
 //! | `mailbox.rs` | mail between executors |
+//! | `meter.rs` | how busy an executor is |
 //! | `helper.rs` | threads that do blocking work for an executor, and their queues |
 //! | `kerberos.rs` | the helper thread for Kerberos, for clients and for members |
 //! | `wake.rs`, `stop.rs` | waking a sleeping executor; the phases of start and stop |
@@ -25,6 +26,7 @@ pub mod helper;
 pub mod kerberos;
 pub mod machines;
 pub mod mailbox;
+pub mod meter;
 pub mod placement;
 pub mod stop;
 pub mod sync;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
+use rustix::thread::Pid;
 
 /// An executor: its CPU, and the state machines that it hosts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,10 +23,14 @@ pub struct Place {
 impl Place {
     /// The name in the log and of the thread: `replica+shard0@cpu1`.
     pub fn name(&self) -> String {
+        self.cpu.map_or(self.machines(), |cpu| format!("{}@cpu{cpu}", self.machines()))
+    }
+
+    /// `replica+shard0`.
+    pub(crate) fn machines(&self) -> String {
         let replica = self.replica.then(|| "replica".to_owned());
         let shard = self.shard.map(|shard| format!("shard{shard}"));
-        let hosts = replica.into_iter().chain(shard).collect::<Vec<_>>().join("+");
-        self.cpu.map(|cpu| format!("{hosts}@cpu{cpu}")).unwrap_or(hosts)
+        replica.into_iter().chain(shard).collect::<Vec<_>>().join("+")
     }
 }
 
@@ -48,7 +53,7 @@ pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) ->
             // `work` is the executor's only task, and blocks the thread when it sleeps.
             Some(executor) => executor.run(async { work("glommio") }),
             None => {
-                pin(cpu);
+                cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
                 work("thread");
             }
         }
@@ -82,12 +87,9 @@ fn glommio_may_start() -> bool {
     knows_enough().unwrap_or(false)
 }
 
-/// Binds the thread to its CPU. glommio may have done this before it failed; a second time does no harm.
-fn pin(cpu: Option<usize>) {
-    let Some(cpu) = cpu else { return };
-    let mut only = rustix::thread::CpuSet::new();
-    only.set(cpu);
-    if let Err(error) = rustix::thread::sched_setaffinity(None, &only) {
-        tracing::warn!(code = "RK1301", cpu, %error, "a core's thread could not be bound to its CPU");
+/// Binds a thread to these CPUs, or warns. `None` is the calling thread.
+pub fn pin(thread: Option<Pid>, cpus: &[usize]) {
+    if let Err(error) = ringkeeper_sys::affinity::bind(thread, cpus) {
+        tracing::warn!(code = "RK1301", ?cpus, %error, "a thread could not be bound to its CPUs");
     }
 }

@@ -22,13 +22,14 @@ use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, random};
 use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 
+use super::affinity::Background;
 use super::directories::DirectoryState;
 use super::ensemble::{ensemble_settings, peer_setup};
 use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
-use super::serve::{Booted, ClosedSegments, ServeError, Setup, serve_packing};
-use super::{heap, history, http};
+use super::serve::{Booted, Extras, ServeError, Setup, serve_with};
+use super::{history, http};
 use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
 use crate::disk::audit_log::AuditLog;
@@ -66,7 +67,7 @@ fn boot_and_serve(
     audit_log: Option<&Arc<AuditLog>>,
 ) -> Result<(), ServeError> {
     let shard_count = placement.shard_count() as u16;
-    let board = reloader.board.clone();
+    let background = Background::enter(config, placement);
     let secure = &config.client.secure;
     let clients_keys = secure.is_on().then(|| open(&secure.tls)).transpose()?;
     let members_keys = config.members_tls().map(open).transpose()?;
@@ -86,17 +87,24 @@ fn boot_and_serve(
         slow_write_ms: config.journal.fsync_warning_threshold_ms,
         spin_micros: u64::from(config.cores.spin_before_park_us),
         engine: config.cores.engine,
-        host: board.clone(),
+        host: reloader.board.clone(),
         trail: audit_log.cloned(),
         peers: peer_setup(config, members_keys.clone()),
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
-    let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
+    let host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
-    serve_packing(
+    let extras = Extras {
+        packs_journal: config.journal.pack_journal,
+        history_settings: Some(effective.clone()),
+        journal_cpus: background.as_ref().map(Background::journal_cpus),
+        host: Some(host),
+        trimmer: super::heap::Trimmer::new(),
+        machines: machines.clone(),
+    };
+    serve_with(
         setup,
-        if config.journal.pack_journal { ClosedSegments::Pack } else { ClosedSegments::Leave },
-        Some(effective.clone()),
+        extras,
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
@@ -108,8 +116,8 @@ fn boot_and_serve(
                     tracing::warn!(code = "RK1302", %error, "no thread for it: certificates stay as they were at the start");
                 }
             }
-            let mut booted =
-                boot(dirs, found, config, kerberos.as_deref(), shard_count, now).map_err(ServeError::Boot)?;
+            let read = || boot(dirs, found, config, kerberos.as_deref(), shard_count, now);
+            let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
             match history::start(config, &machines, &effective) {
                 Ok(()) => booted.replica.spare_history(config.history_bounds().is_on()),
                 Err(error) => tracing::warn!(code = "RK1302", %error, "no thread for it: the purge spares no history"),
@@ -122,16 +130,7 @@ fn boot_and_serve(
             machines.connect(replica, shards);
             reloader.start();
         },
-        |addresses, backend| {
-            audit_log.into_iter().for_each(|audit_log| audit_log.on_started());
-            host.set_ways(backend);
-            for (address, tls_mode) in addresses {
-                host.set_port(*tls_mode, address.port());
-            }
-            if let Err(error) = host.watch(&board) {
-                tracing::warn!(code = "RK1302", %error, "no thread for it: sizes and descriptor counts will stay as they were at the start");
-            }
-        },
+        |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
     )
 }
 
@@ -243,9 +242,6 @@ fn boot(
     };
     let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::adopt(dirs, label, &mut booted)?;
-    if let Err(error) = heap::start() {
-        tracing::warn!(code = "RK1302", %error, "no thread for it: memory that is freed may stay with this process");
-    }
     booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     booted.replica.purge_when_full(config.journal.purge_when_full);

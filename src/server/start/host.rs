@@ -1,6 +1,6 @@
 //! Facts about the host and the configuration, for the answers to envi, conf and dirs and for two gauges.
 //!
-//! On a busy server it takes milliseconds to count descriptors and to add up file sizes. So a separate thread does this
+//! On a busy server it takes milliseconds to count descriptors and to add up file sizes. So a background thread does this
 //! every few seconds, and writes the result to a [`Board`]. The replica's executor takes it from there at a tick, and
 //! never waits for it.
 //!
@@ -9,7 +9,7 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use ringkeeper_config::memory::{available, meminfo};
@@ -126,6 +126,17 @@ impl Host {
             gauges: self.gauges.iter().map(|gauge| gauge()).collect(),
             version: VERSION.to_owned(),
         }
+    }
+
+    /// A function that updates `board` if the facts are old, for a thread that looks at the disks anyway.
+    pub(super) fn poster(self, board: Arc<Board>) -> Box<dyn FnMut() + Send> {
+        let mut posted: Option<Instant> = None;
+        Box::new(move || {
+            if posted.is_none_or(|at| at.elapsed() >= REFRESH) {
+                board.post(self.facts());
+                posted = Some(Instant::now());
+            }
+        })
     }
 
     /// Starts a thread that updates `board`. It ends when no other owner of the board is left.

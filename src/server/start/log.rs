@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+
+use rustix::thread::{Pid, gettid};
 
 use super::descriptors::make_room;
 use super::signals::spawn_without_signals;
@@ -23,6 +25,7 @@ const RETRY: Duration = Duration::from_millis(10);
 
 static LINES: Lines = Lines::new();
 static IS_DETACHED: AtomicBool = AtomicBool::new(false);
+static THREAD: OnceLock<Pid> = OnceLock::new();
 
 /// Standard error, for a log. Each write must be a whole line.
 pub struct Log;
@@ -34,6 +37,7 @@ impl Log {
     pub fn detach() -> io::Result<()> {
         make_room(); // It is slow once there is a second thread.
         spawn_without_signals("log", || {
+            THREAD.get_or_init(gettid);
             ask_for_short_slices(); // A line that waits for a CPU is lost if the process is killed.
             LINES.write_on(&mut io::stderr(), |dropped| {
                 tracing::warn!(code = "RK1305", dropped, "log lines were dropped: standard error did not take them");
@@ -51,6 +55,10 @@ impl Log {
         }
         LINES.push(last_words.as_bytes(), usize::MAX);
         LINES.drain(FLUSH_TIMEOUT)
+    }
+
+    pub(super) fn thread() -> Option<Pid> {
+        IS_DETACHED.load(Relaxed).then(|| *THREAD.wait())
     }
 
     /// How many lines were never written.

@@ -8,6 +8,7 @@
 //! | `serve.rs` | takes the lock, binds the ports, starts the executors, waits for the end |
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
 //! | `session_secret.rs` | the secret behind a standalone server's session passwords |
+//! | `affinity.rs` | the CPUs of the threads that are no executors |
 //! | `http.rs` | the ports of the control thread |
 //! | `history.rs` | the thread that looks after the history |
 //! | `host.rs` | facts about the host, for `envi`, `conf` and `dirs` |
@@ -15,6 +16,7 @@
 //!
 //! Does not know: how zoo.cfg is parsed, or what happens within a turn.
 
+mod affinity;
 pub mod configure;
 pub mod descriptors;
 pub mod directories;

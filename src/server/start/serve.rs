@@ -8,8 +8,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fmt, io};
 
-use ringkeeper_config::EnginePreference;
-use ringkeeper_console::control::CallSender;
+use ringkeeper_config::{CpuSet, EnginePreference};
+use ringkeeper_console::control::{CallSender, Machines};
 use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
 use ringkeeper_machines::shard;
 use ringkeeper_sys::clock;
@@ -18,7 +18,8 @@ use ringkeeper_wire::base::{Now, Throttle, limits};
 use rustix::event::{EventfdFlags, eventfd};
 
 use super::descriptors;
-use super::host::Board;
+use super::heap::Trimmer;
+use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
 use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, listen};
 use crate::clients::keyring::Keyring;
@@ -38,6 +39,7 @@ use crate::executor::helper::News;
 use crate::executor::kerberos;
 use crate::executor::machines::{MachineCalls, ReplicaMachine, ShardMachine};
 use crate::executor::mailbox::{Route, mailbox};
+use crate::executor::meter::Meter;
 use crate::executor::placement::{self, Place};
 use crate::executor::stop::{Phase, Stop};
 use crate::executor::wake::Wake;
@@ -220,21 +222,25 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
-    serve_packing(setup, ClosedSegments::Leave, None, boot, connect, ready)
+    serve_with(setup, Extras::default(), boot, connect, ready)
 }
 
-/// What becomes of the journal's closed segments (`ringkeeper.packJournal`).
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClosedSegments {
-    Pack,
-    Leave,
+/// What a server with a configuration has beyond its [`Setup`].
+#[derive(Default)]
+pub(super) struct Extras {
+    pub packs_journal: bool,
+    pub history_settings: Option<ringkeeper_console::Effective>,
+    pub journal_cpus: Option<CpuSet>,
+    /// Its facts are kept fresh on [`Setup::host`].
+    pub host: Option<Host>,
+    pub trimmer: Option<Trimmer>,
+    /// Is told the load of each executor.
+    pub machines: Machines,
 }
 
-/// As [`serve`], with a choice about packing.
-pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
+pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     setup: Setup,
-    closed_segments: ClosedSegments,
-    history_settings: Option<ringkeeper_console::Effective>,
+    extras: Extras,
     boot: impl FnOnce(&DataDirs, Now) -> Result<Booted<S, R>, ServeError>,
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
@@ -263,15 +269,20 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
         );
     }
     let mut booted = boot(&dirs, clock::now())?;
-    let writer_log = history_settings.map(|it| writer_log::start(&mut booted.replica, &dirs, it));
+    let writer_log = extras.history_settings.map(|it| writer_log::start(&mut booted.replica, &dirs, it));
     let writer_log = writer_log.transpose().map_err(cannot_start)?;
     // A write may be under way however this function ends. No other server may have the directories until the last
     // thread of this process is gone.
     std::mem::forget(lock);
     let slow_write = Duration::from_millis(setup.slow_write_ms);
-    let packs = closed_segments == ClosedSegments::Pack;
-    let disk =
-        DiskSettings { dirs, force_sync: setup.force_sync, slow_write, open_segment: monitor.open_segment(), packs };
+    let disk = DiskSettings {
+        dirs,
+        force_sync: setup.force_sync,
+        slow_write,
+        open_segment: monitor.open_segment(),
+        packs: extras.packs_journal,
+        journal_cpus: extras.journal_cpus,
+    };
     let mut plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log = writer_log.clone());
     let stop = plan.stop.clone();
@@ -283,10 +294,16 @@ pub(super) fn serve_packing<S: ShardMachine, R: ReplicaMachine>(
         .expect("one place hosts the replica");
     let shards = plan.assignments.iter().filter_map(|assignment| assignment.shard.as_ref());
     connect(replica.calls.sender(), shards.map(|shard| shard.calls.sender()).collect());
+    extras.machines.show_loads(plan.assignments.iter().map(|it| it.meter.shown()).collect());
     let (threads, backend) = plan.start()?;
-    let ended = wait_for_end(&signals, &stop, || {
+    let ended = wait_for_end(&signals, &stop, extras.trimmer, || {
         banner(&setup, &addresses, &backend);
         ready(&addresses, &backend);
+        if let Some(mut host) = extras.host {
+            host.set_ways(&backend);
+            addresses.iter().for_each(|(address, tls_mode)| host.set_port(*tls_mode, address.port()));
+            monitor_handle.add_chore(host.poster(setup.host.clone()));
+        }
     });
     if matches!(ended, Err(ServeError::StopTimedOut | ServeError::StopInterrupted)) {
         abandon(&stop, &threads);
@@ -350,11 +367,17 @@ fn bind_for_peers(setup: &Setup, signals: &StopSignals) -> Result<Option<PeerLis
 }
 
 /// `serving` is called once, when the first client may come; never if the end comes before.
-fn wait_for_end(signals: &StopSignals, stop: &Stop, serving: impl FnOnce()) -> Result<(), ServeError> {
+fn wait_for_end(
+    signals: &StopSignals,
+    stop: &Stop,
+    mut trimmer: Option<Trimmer>,
+    serving: impl FnOnce(),
+) -> Result<(), ServeError> {
     let failed = |error: io::Error| ServeError::Halted(format!("cannot wait for signals: {error}"));
     let mut serving = Some(serving);
     while !stop.has_ended() {
-        if signals.wait(&stop.bell, None).map_err(failed)? == Woken::Signal {
+        let pause_ms = trimmer.as_mut().map(|it| it.trim_if_needed() as i64);
+        if signals.wait(&stop.bell, pause_ms).map_err(failed)? == Woken::Signal {
             tracing::info!("stopping: no new connections, what was taken in is being written");
             stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quiescing });
             wait_for_rest(signals, stop)?;
@@ -458,12 +481,21 @@ struct Assignment<S, R> {
     wake: Arc<Wake>,
     spin_micros: u64,
     engine: EnginePreference,
+    meter: Meter,
 }
 
 impl<S, R> Assignment<S, R> {
     fn empty(place: Place, wake: Arc<Wake>, setup: &Setup) -> Assignment<S, R> {
         let spin_micros = if place.may_spin { setup.spin_micros } else { 0 };
-        Assignment { place, shard: None, replica: None, wake, spin_micros, engine: setup.engine }
+        Assignment {
+            place,
+            shard: None,
+            replica: None,
+            wake,
+            spin_micros,
+            engine: setup.engine,
+            meter: Meter::new(&place),
+        }
     }
 }
 
@@ -600,7 +632,7 @@ fn run<S: ShardMachine, R: ReplicaMachine>(
         Ok((driver, backend)) => {
             let _ = started.send(backend);
             drop(started);
-            driver.run(boot);
+            driver.run(boot, assignment.meter);
         }
         Err(why) => stop.halt(format!("an executor did not start: {why}")),
     }

@@ -130,6 +130,7 @@ fn start(serves: Option<u16>) -> Running {
     let stop = Stop::new(vec![wake.clone()], 0).unwrap();
     let dirs = DataDirs::new(folder.path(), folder.path());
     let settings = DiskSettings {
+        journal_cpus: None,
         dirs: dirs.clone(),
         force_sync: true,
         slow_write: Duration::from_secs(60),
@@ -164,7 +165,7 @@ fn start(serves: Option<u16>) -> Running {
             Engine::open(EnginePreference::Auto).unwrap().0,
         )
         .unwrap();
-        driver.run(Effects::default());
+        driver.run(Effects::default(), crate::executor::meter::Meter::new(&place));
     };
     (port, folder, receiver, placement::start(&place, main).unwrap())
 }

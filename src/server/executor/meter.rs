@@ -1,0 +1,71 @@
+//! Measures the load of an executor, for the metrics and the console.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ringkeeper_machines::admin::{ExecutorLoad, Work};
+use ringkeeper_wire::base::Instant;
+
+use super::placement::Place;
+
+const PERIOD_MS: u64 = 1_000;
+
+pub struct Meter {
+    shown: Arc<Mutex<ExecutorLoad>>,
+    /// Since `began`.
+    work: Work,
+    began: Option<Instant>,
+}
+
+impl Meter {
+    pub fn new(place: &Place) -> Meter {
+        let load = ExecutorLoad { name: place.machines(), cpu: place.cpu, ..ExecutorLoad::default() };
+        Meter { shown: Arc::new(Mutex::new(load)), work: Work::default(), began: None }
+    }
+
+    pub fn shown(&self) -> Arc<Mutex<ExecutorLoad>> {
+        self.shown.clone()
+    }
+
+    pub fn on_busy(&mut self, from: Instant, to: Instant) {
+        self.work.busy += Duration::from_micros(to.micros_since(from));
+    }
+
+    pub fn on_mail(&mut self, (batches, waited): (u64, Duration)) {
+        self.work.mail_batches += batches;
+        self.work.mail_wait += waited;
+    }
+
+    pub fn is_due(&mut self, now: Instant) -> bool {
+        now.millis_since(*self.began.get_or_insert(now)) >= PERIOD_MS
+    }
+
+    /// Ends a period, unless a reader has the lock: an executor never waits for one.
+    pub fn publish(&mut self, connections: usize, now: Instant) {
+        let Ok(mut shown) = self.shown.try_lock() else { return };
+        let time = Duration::from_micros(now.micros_since(self.began.replace(now).unwrap_or(now)));
+        shown.connections = connections;
+        shown.add(Work { time, ..std::mem::take(&mut self.work) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_that_meets_a_reader_gets_longer_and_loses_nothing() {
+        let mut meter = Meter::new(&Place { cpu: Some(3), replica: true, shard: Some(0), may_spin: false });
+        let (shown, at) = (meter.shown(), |ms| Instant(0).plus_ms(ms));
+        assert_eq!([5_000, 5_999, 6_000].map(|ms| meter.is_due(at(ms))), [false, false, true]);
+        for (end_ms, has_reader) in [(6_000, false), (7_000, true), (8_000, false)] {
+            let _reader = has_reader.then(|| shown.lock());
+            meter.on_busy(at(end_ms - 250), at(end_ms));
+            meter.on_mail((4, Duration::from_micros(100)));
+            meter.publish(7, at(end_ms));
+        }
+        let load = shown.lock().unwrap();
+        assert_eq!((&*load.name, load.connections, load.total.busy.as_millis()), ("replica+shard0", 7, 750));
+        assert_eq!((load.recent.time.as_secs(), load.recent.busy.as_millis(), load.recent.mail_batches), (2, 500, 8));
+    }
+}
