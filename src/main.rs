@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ringkeeper_bench::BenchCommand;
-use ringkeeper_config::{Config, ConfigError, Request, placement};
+use ringkeeper_config::thread_plan::ThreadPlan;
+use ringkeeper_config::{Config, ConfigError, Request};
 use ringkeeper_server::Log;
 use ringkeeper_sys::recycler::Recycler;
 use ringkeeper_tools::operate;
@@ -37,6 +38,12 @@ fn main() -> ExitCode {
         Command::Health(args) => done(cli::health::run(&args)),
         Command::Adopt(args) => done(cli::adopt::run(&args)),
         Command::CheckConfig(args) => check_config(&args),
+        Command::Tune(args) => match args.config() {
+            Ok(config) => {
+                done(cli::tune::run(&args, &config).map_err(|what| ringkeeper_tools::with_code(what, "RK1404")))
+            }
+            Err(error) => refuse(&error),
+        },
         Command::Help(args) => done(cli::manual::help(&args)),
         Command::Explain(args) => done(cli::manual::explain(&args)),
         Command::Shell(args) => ringkeeper_tools::shell::run(*args),
@@ -143,19 +150,17 @@ fn serve(request: Request) -> ExitCode {
         );
     }
     log::notices(&config.warnings);
-    let mask = match check::affinity_mask() {
-        Ok(mask) => mask,
-        Err(error) => {
-            return fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"));
-        }
+    let topology = match check::topology() {
+        Ok(topology) => topology,
+        Err(why) => return fail(&why),
     };
-    let placed = match placement(&mask, &config.cores) {
+    let placed = match ThreadPlan::new(&topology, &config) {
         Ok(placed) => placed,
         Err(error) => return refuse(&error),
     };
     check::placed_lines(&placed).into_iter().for_each(|line| tracing::info!("{line}"));
-    match ringkeeper_server::run_server(&config, &placed, ringkeeper_server::Source { request, on_taken: log::follow })
-    {
+    let source = ringkeeper_server::Source { request, on_taken: log::follow };
+    match ringkeeper_server::run_server(&config, &placed.executors, source) {
         Ok(()) => {
             Log::finish("");
             ExitCode::SUCCESS
@@ -165,12 +170,10 @@ fn serve(request: Request) -> ExitCode {
 }
 
 fn check_config(args: &CheckArgs) -> ExitCode {
-    match (args.serve.request(), check::affinity_mask()) {
+    match (args.serve.request(), check::topology()) {
         (Err(error), _) => refuse(&error),
-        (_, Err(error)) => {
-            fail(&format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]"))
-        }
-        (Ok(request), Ok(mask)) => check::run(args, &request, &mask).into(),
+        (_, Err(why)) => fail(&why),
+        (Ok(request), Ok(topology)) => check::run(args, &request, &topology).into(),
     }
 }
 

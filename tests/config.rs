@@ -237,6 +237,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
         ("snapCount=\\u12", "/c/zoo.cfg:3: a \\u is not a unicode escape"),
         ("ringkeeper.shards=0", "ringkeeper.shards=0 is not a number of shards; write a number from 1 to 256"),
         ("ringkeeper.shardCpus=3-1", "is not a list of CPUs: the range 3-1 runs backwards"),
+        ("ringkeeper.journalCpus=3-1", "is not a list of CPUs"),
         ("ringkeeper.replicationCpu=x", "is not a CPU number"),
         ("ringkeeper.pin=maybe", "is not a truth value"),
     ] {
@@ -831,9 +832,13 @@ fn random_files_never_panic() {
 /// Each profile on a machine of its size: no warning, and the executors its comments promise.
 #[test]
 fn tuning_profiles_load_without_a_warning() {
-    for (name, cpus, shards) in
-        [("one-core.cfg", 1, 1), ("two-cores.cfg", 2, 2), ("eight-cores.cfg", 8, 7), ("many-cores-numa.cfg", 64, 29)]
-    {
+    for (name, cpus, shards) in [
+        ("one-core.cfg", 1, 1),
+        ("two-cores.cfg", 2, 2),
+        ("eight-cores.cfg", 8, 7),
+        ("many-cores-numa.cfg", 64, 28),
+        ("low-latency-ensemble.cfg", 8, 4),
+    ] {
         let config = from_disk(&format!("tuning/{name}"));
         let mask: Vec<usize> = (0..cpus).collect();
         let placed = placement(&mask, &config.cores).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -850,7 +855,11 @@ fn the_sample_of_deploy_loads_without_a_warning() {
 
 fn from_disk(path: &str) -> Config {
     let text = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let config = World::default().with("/c/zoo.cfg", &text).load().unwrap_or_else(|error| panic!("{path}: {error}"));
+    let config = World::default()
+        .with("/c/zoo.cfg", &text)
+        .with("/var/lib/ringkeeper/myid", "1")
+        .load()
+        .unwrap_or_else(|error| panic!("{path}: {error}"));
     assert_eq!(config.warnings, vec![], "{path}");
     assert_eq!(config.startable(), Ok(()), "{path}");
     config

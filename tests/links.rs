@@ -78,7 +78,7 @@ fn no_link_is_dead() {
 
 #[test]
 fn dead_links_are_told_from_live_ones() {
-    let page = root().join("tuning/README.md");
+    let page = root().join("tuning/tuning.md");
     for link in ["scaling.md", "../deploy", "#the-engine", "../deploy/limits.md#the-console"] {
         assert!(is_alive(&page, link), "{link}");
     }

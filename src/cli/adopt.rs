@@ -43,7 +43,7 @@ pub struct AdoptArgs {
 pub fn run(args: &AdoptArgs) -> Result<(), String> {
     let zoo_cfg = absolute(&if args.apache.is_dir() { zoo_cfg_in(&args.apache) } else { args.apache.clone() });
     let config = Config::inspect(&Request::file(&zoo_cfg)).map_err(|error| format!("{error} [{}]", error.code()))?;
-    let found = Findings::of(&config, &check::affinity_mask().unwrap_or_default());
+    let found = Findings::of(&config, &check::topology()?);
     let obstacles = [found.errors, obstacles(&config, &zoo_cfg, args)].concat();
     println!("#!/bin/sh\n# From Apache ZooKeeper to ringkeeper, on this host.");
     chapter("Works as it is", &working(&config));

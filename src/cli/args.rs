@@ -39,6 +39,8 @@ pub enum Command {
     Serve(ServeArgs),
     /// Read a config file, print what counts and what was noticed, and say whether a server would start.
     CheckConfig(CheckArgs),
+    /// Print the lines for zoo.cfg and the changes to this host that give the lowest latency. Changes nothing.
+    Tune(super::tune::TuneArgs),
     /// Run a server in a container, with the variables and volumes of ZooKeeper's official image, Bitnami's or Confluent's.
     Container,
     /// Say whether the server on this host serves; the exit code is 0 if it does.

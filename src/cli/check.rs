@@ -6,19 +6,19 @@ use std::path::Path;
 
 use ringkeeper_auth::tls::{Context, unlike_java};
 use ringkeeper_config::assemble::assemble_all;
-use ringkeeper_config::{
-    Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Placement, Request, placement,
-};
+use ringkeeper_config::thread_plan::ThreadPlan;
+use ringkeeper_config::topology::Topology;
+use ringkeeper_config::{Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Request};
 use ringkeeper_server::{IoBackend, check_directories};
 use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 use rustix::fs::Access;
 
 use super::args::CheckArgs;
 
-/// The CPUs this process may use. Errors: the kernel's, which only a broken sandbox gives.
-pub fn affinity_mask() -> std::io::Result<Vec<usize>> {
-    let set = rustix::thread::sched_getaffinity(None)?;
-    Ok((0..rustix::thread::CpuSet::MAX_CPU).filter(|cpu| set.is_set(*cpu)).collect())
+/// The CPUs that this process may use. Errors: a text for the operator.
+pub fn topology() -> Result<Topology, String> {
+    let unknown = |error| format!("the CPUs of this process are unknown: {error}; allow sched_getaffinity [RK1301]");
+    Ok(Topology::read(&ringkeeper_sys::affinity::mask().map_err(unknown)?, &Machine))
 }
 
 /// The findings about this machine that a start would meet, beyond the texts of the configuration.
@@ -32,9 +32,9 @@ pub struct Findings {
 
 impl Findings {
     /// Checks everything but the directories.
-    pub fn of(config: &Config, mask: &[usize]) -> Findings {
+    pub fn of(config: &Config, topology: &Topology) -> Findings {
         let mut found = Findings::default();
-        match placement(mask, &config.cores) {
+        match ThreadPlan::new(topology, config) {
             Ok(placed) => found.facts.extend(placed_lines(&placed)),
             Err(error) => found.errors.push(error.to_string()),
         }
@@ -130,7 +130,7 @@ impl Findings {
 }
 
 /// Prints the report. Returns the exit code.
-pub fn run(args: &CheckArgs, request: &Request, mask: &[usize]) -> u8 {
+pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
     let (mut config, mut errors) = assemble_all(request, &Machine);
     config.warnings.sort_by_key(|notice| Place::order(notice.place.as_ref()));
     let notices = config.warnings.iter().map(|notice| match notice.level {
@@ -154,7 +154,7 @@ pub fn run(args: &CheckArgs, request: &Request, mask: &[usize]) -> u8 {
     if let Some(file) = &config.auth.kerberos_config {
         use_kerberos_config(file);
     }
-    let mut found = Findings::of(&config, mask);
+    let mut found = Findings::of(&config, topology);
     found.directories(&config);
     config.refusals.sort_by_key(|error| Place::order(error.place.as_ref()));
     remarks.extend(found.warnings.iter().map(|warning| format!("Warning: {warning}")));
@@ -186,8 +186,8 @@ fn settings(config: &Config, args: &CheckArgs) -> String {
     }
 }
 
-/// One line for each executor.
-pub fn placed_lines(placed: &Placement) -> Vec<String> {
+/// One line for each executor, and one for the other threads.
+pub fn placed_lines(placed: &ThreadPlan) -> Vec<String> {
     let describe = |(index, core): (usize, &ringkeeper_config::Core)| {
         let work = match (core.replica, core.shard) {
             (true, Some(shard)) => format!("replication and shard {shard}"),
@@ -198,5 +198,9 @@ pub fn placed_lines(placed: &Placement) -> Vec<String> {
         let cpu = core.cpu.map_or("any CPU".to_owned(), |cpu| format!("CPU {cpu}"));
         format!("executor {index} on {cpu}: {work}")
     };
-    placed.cores.iter().enumerate().map(describe).collect()
+    let helpers = placed
+        .helpers
+        .iter()
+        .map(|it| format!("journal on CPUs {}, background threads on CPUs {}", it.journal, it.background));
+    placed.executors.cores.iter().enumerate().map(describe).chain(helpers).collect()
 }

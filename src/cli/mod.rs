@@ -13,6 +13,7 @@ mod log_targets;
 pub mod manual;
 pub mod profile;
 pub mod super_user;
+pub mod tune;
 
 pub use args::{Cli, Command};
 

@@ -19,14 +19,12 @@ use std::process::ExitCode;
 use directories::Volumes;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
-use ringkeeper_config::{Config, ConfigError, CoresConfig, Machine, Place, Request, Setting};
+use ringkeeper_config::thread_plan::{DEFAULT_SHARDS_MAX, names_cpus};
+use ringkeeper_config::{Config, ConfigError, Machine, Place, Request, Setting};
 use ringkeeper_convert::{ConvertError, Holdings, ImportOptions};
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
 use ringkeeper_wire::base::saved;
-
-/// Each shard has an index of the tree, so a large machine must not give a small container many.
-const SHARDS_MAX: usize = 4;
 
 /// Why a container does not start.
 pub struct Refusal {
@@ -87,7 +85,7 @@ pub fn prepare() -> Result<Request, Refusal> {
         true => ("4lw.commands.whitelist", "srvr,mntr"),
         false => ("admin.enableServer", "true"),
     };
-    request.defaults = cpu_defaults(&config.cores);
+    request.defaults = cpu_defaults(&config);
     request.defaults.push(Setting::new(key, value, Place::BuiltIn));
     request.defaults.extend(flags);
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
@@ -131,13 +129,13 @@ pub fn request() -> Result<Option<Request>, ConfigError> {
 }
 
 /// Defaults for a container, which sees all CPUs of a machine and may use a small part. The operator's settings win.
-fn cpu_defaults(cores: &CoresConfig) -> Vec<Setting> {
+fn cpu_defaults(config: &Config) -> Vec<Setting> {
     // The DNS may learn a container's name only after it has started.
     let mut defaults = vec![("electionPortBindRetry", "0".to_owned())];
-    if cores.shard_cpus.is_none() && cores.replication_cpu.is_none() {
+    if !names_cpus(config) {
         let quota = std::thread::available_parallelism().map_or(1, usize::from);
         defaults.push(("ringkeeper.pin", "false".to_owned()));
-        defaults.push(("ringkeeper.shards", (quota - 1).clamp(1, SHARDS_MAX).to_string()));
+        defaults.push(("ringkeeper.shards", (quota - 1).clamp(1, DEFAULT_SHARDS_MAX).to_string()));
     }
     defaults.into_iter().map(|(key, value)| Setting::new(key, value, Place::BuiltIn)).collect()
 }

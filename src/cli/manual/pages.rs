@@ -15,7 +15,24 @@ const BORROWED: &[(&str, &str)] = &[
 /// Every topic with its page.
 pub fn all() -> Vec<(&'static str, String)> {
     let written = WRITTEN.iter().chain(ALERTS).chain(BORROWED).map(|(name, text)| (*name, (*text).to_owned()));
-    written.chain(reference::pages()).chain([("codes", codes())]).collect()
+    written.chain(reference::pages()).chain([("codes", codes()), ("tuning", tuning())]).collect()
+}
+
+/// The page, and behind it the profiles.
+fn tuning() -> String {
+    macro_rules! profiles {
+        ($($name:literal),*) => {
+            concat!($("\n## Profile ", $name, "\n\n```\n", include_str!(concat!("../../../tuning/", $name)), "```\n"),*)
+        };
+    }
+    include_str!("../../../tuning/tuning.md").to_owned()
+        + profiles!(
+            "one-core.cfg",
+            "two-cores.cfg",
+            "eight-cores.cfg",
+            "low-latency-ensemble.cfg",
+            "many-cores-numa.cfg"
+        )
 }
 
 /// The topic that a link leads to; `None` if it leads out of the manual.

@@ -1,0 +1,70 @@
+//! The lines for zoo.cfg. They differ from a server's defaults by what a server does not look at: the node of the
+//! devices, and isolated CPUs that it has not been given.
+
+use ringkeeper_config::thread_plan::{BACKGROUND_KEY, JOURNAL_KEY, ThreadPlan};
+use ringkeeper_config::{Config, ConfigError, CpuSet};
+
+use super::Advice;
+use super::host::Host;
+
+/// About as long as it takes to wake a sleeping core.
+const SPIN_US: u32 = 50;
+
+/// Of the configuration only the number of shards counts: it depends on the load, which the host does not tell.
+pub fn plan(host: &Host, config: &Config) -> Result<ThreadPlan, ConfigError> {
+    let (mut topology, mut wanted) = (host.topology.clone(), Config::default_for_dev());
+    let named = config.cores.shards.or(config.cores.shard_cpus.as_ref().map(CpuSet::len));
+    wanted.cores.shards = named.filter(|shards| *shards < topology.cpus.len());
+    let node = [&host.card, &host.disk].into_iter().flatten().find_map(|device| device.node);
+    let near = topology.select(|cpu| Some(cpu.node) == node);
+    if near.len() > wanted.cores.shards.unwrap_or(0)
+        && !topology.cpus.iter().any(|cpu| cpu.is_isolated)
+        && topology.rationed().is_none()
+    {
+        topology.cpus.retain(|cpu| near.contains(cpu.number));
+    }
+    ThreadPlan::new(&topology, &wanted)
+}
+
+pub fn shard_cpus(plan: &ThreadPlan) -> CpuSet {
+    plan.executors.cores.iter().filter_map(|core| core.shard.and(core.cpu)).collect()
+}
+
+pub fn replication_cpu(plan: &ThreadPlan) -> Option<usize> {
+    plan.executors.cores[plan.executors.replica_index()].cpu
+}
+
+pub fn lines(host: &Host, config: &Config, plan: &ThreadPlan) -> Vec<Advice> {
+    let line = |key: &str, value: &dyn std::fmt::Display, why| Advice { what: format!("{key}={value}"), why };
+    let Some((replication, helpers)) = replication_cpu(plan).zip(plan.helpers.as_ref()) else {
+        let why = "Under a CPU quota the CPUs are shared with others. A cpuset allows pinning, and is never throttled.";
+        let kept = config.cores.shards.map(|count| line("ringkeeper.shards", &count, "As it is set now."));
+        return [line("ringkeeper.pin", &false, why)].into_iter().chain(kept).collect();
+    };
+    let shards = shard_cpus(plan);
+    let are_isolated = plan
+        .executors
+        .cores
+        .iter()
+        .flat_map(|core| core.cpu)
+        .all(|cpu| host.topology.get(cpu).is_some_and(|it| it.is_isolated));
+    let (spin_us, why_spin) = match are_isolated && !helpers.journal.contains(replication) {
+        true => (SPIN_US, "The executors' CPUs are isolated, so looking for work before a sleep delays nobody."),
+        false => (0, "Other threads use the executors' CPUs, so an idle executor should sleep at once."),
+    };
+    vec![
+        line("ringkeeper.replicationCpu", &replication, "Replication orders every write."),
+        line(
+            "ringkeeper.shardCpus",
+            &shards,
+            "Shards serve the clients: on replication's node, and on whole cores before their siblings.",
+        ),
+        line(JOURNAL_KEY, &helpers.journal, "Every write waits for the journal's thread, so it runs near replication."),
+        line(
+            BACKGROUND_KEY,
+            &helpers.background,
+            "Snapshots, HTTP and the log keep off the executors' CPUs if there are others.",
+        ),
+        line("ringkeeper.spinBeforeParkUs", &spin_us, why_spin),
+    ]
+}

@@ -1,0 +1,78 @@
+//! `tune`: the lines for zoo.cfg and the changes to the host that a server here should have. It changes nothing.
+//!
+//! ```text
+//! host.rs     reads /sys and /proc          lines.rs    the lines for zoo.cfg
+//! sync.rs     times the journal's disk      changes.rs  the changes to the host
+//! ```
+
+mod changes;
+mod host;
+mod lines;
+mod sync;
+#[cfg(test)]
+mod tests;
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use host::{Host, Root};
+use ringkeeper_config::{Config, ConfigError, Request};
+
+#[derive(Clone, Debug, Args)]
+pub struct TuneArgs {
+    /// The server's configuration, which names the journal's disk. Without it: the disk of the current directory.
+    pub zoo_cfg: Option<PathBuf>,
+
+    /// The network interface of clients and members [default: that of the default route]
+    #[arg(long, value_name = "NAME")]
+    pub interface: Option<String>,
+}
+
+impl TuneArgs {
+    pub fn config(&self) -> Result<Config, ConfigError> {
+        Config::load(&self.zoo_cfg.as_ref().map_or_else(Request::without_file, Request::file))
+    }
+}
+
+/// A line for zoo.cfg, or a change to the host.
+struct Advice {
+    what: String,
+    why: &'static str,
+}
+
+/// Errors: the interface is unknown, or the disk cannot be measured. In the latter case all else has been printed.
+pub fn run(args: &TuneArgs, config: &Config) -> Result<(), String> {
+    let (folder, journal_disk) = nearest_folder(&config.journal.data_log_dir)?;
+    let (root, mask) = (Root("/".into()), super::check::topology()?.select(|_| true));
+    let mut host = Host::read(root, mask.as_slice(), &journal_disk, args.interface.as_deref())?;
+    host.has_one_disk = nearest_folder(&config.journal.data_dir).is_ok_and(|(_, disk)| disk == journal_disk);
+    let latency = sync::measure(&folder);
+    // A reader that has gone changes nothing about the outcome.
+    let _ = std::io::stdout().write_all(report(&host, config, latency.as_ref().ok())?.as_bytes());
+    latency.map(drop).map_err(|error| format!("cannot measure syncs in {}: {error}", folder.display()))
+}
+
+/// The directory or the nearest one above it that exists, and its device as `MAJOR:MINOR`.
+fn nearest_folder(dir: &Path) -> Result<(PathBuf, String), String> {
+    let dir = std::path::absolute(dir).map_err(|error| format!("{}: {error}", dir.display()))?;
+    let folder = dir.ancestors().find(|it| it.try_exists().unwrap_or(true)).unwrap_or(&dir);
+    let device = rustix::fs::stat(folder).map_err(|error| format!("{}: {error}", folder.display()))?.st_dev;
+    Ok((folder.into(), format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device))))
+}
+
+/// All but the settings are comments, so the text can be appended to zoo.cfg.
+fn report(host: &Host, config: &Config, latency: Option<&sync::Latency>) -> Result<String, String> {
+    let plan = lines::plan(host, config).map_err(|error| error.to_string())?;
+    let mut text = "# This host\n".to_owned();
+    text.extend(host.facts().into_iter().chain(latency.map(ToString::to_string)).map(|it| format!("#   {it}\n")));
+    text += "\n# For zoo.cfg, in place of the lines that place threads now\n";
+    text.extend(lines::lines(host, config, &plan).iter().map(|it| format!("\n# {}\n{}\n", it.why, it.what)));
+    let changes = changes::changes(host, &plan, latency);
+    text += match changes.is_empty() {
+        true => "\n# The host needs no change.\n",
+        false => "\n# Changes to the host. None has been made; a command lasts until the next boot.\n",
+    };
+    text.extend(changes.iter().map(|it| format!("\n# {}\n#     {}\n", it.why, it.what)));
+    Ok(text)
+}

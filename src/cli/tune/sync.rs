@@ -1,0 +1,52 @@
+//! Times synced writes to a scratch file, made as the journal makes them.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringkeeper_server::JournalFile;
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_wire::base::limits::BLOCK_BYTES;
+
+/// Little, because a server may be using the disk.
+const WRITES_MAX: usize = 500;
+const TIME_MAX: Duration = Duration::from_secs(2);
+
+/// The types of tmpfs and ramfs in statfs(2).
+const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+
+pub struct Latency {
+    pub writes: usize,
+    pub median: Duration,
+    pub p99: Duration,
+    pub is_in_memory: bool,
+}
+
+impl std::fmt::Display for Latency {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [median, p99] = [self.median, self.p99].map(|time| time.as_secs_f64() * 1000.0);
+        write!(f, "a sync takes {median:.2} ms, at the 99th percentile {p99:.2} ms ({} writes)", self.writes)
+    }
+}
+
+pub fn measure(folder: &Path) -> io::Result<Latency> {
+    let path = folder.join(format!(".ringkeeper-tune-{:016x}", ringkeeper_sys::random::seed()));
+    let mut file = File::create_new(&path)?;
+    let journal = JournalFile::open(SegmentId(0), &path, true, false);
+    // Without a name the file goes with the process, however that ends.
+    fs::remove_file(&path)?;
+    let mut journal = journal?;
+    // A segment has its blocks before it is written.
+    file.write_all(&vec![0; WRITES_MAX * BLOCK_BYTES])?;
+    file.sync_all()?;
+    let (began, mut times) = (Instant::now(), Vec::new());
+    while times.is_empty() || times.len() < WRITES_MAX && began.elapsed() < TIME_MAX {
+        let before = Instant::now();
+        journal.write((times.len() * BLOCK_BYTES) as u64, &[0xa5; BLOCK_BYTES])?;
+        times.push(before.elapsed());
+    }
+    times.sort();
+    let (writes, is_in_memory) = (times.len(), IN_MEMORY.contains(&(rustix::fs::fstatfs(&file)?.f_type as u32)));
+    Ok(Latency { writes, median: times[writes / 2], p99: times[writes * 99 / 100], is_in_memory })
+}

@@ -1,0 +1,152 @@
+//! A server's placement and the advice of `tune`, on the hosts that `tests/kernels/record.py` has recorded.
+
+use std::fs::{self, File};
+use std::ops::Range;
+
+use ringkeeper_config::thread_plan::ThreadPlan;
+use ringkeeper_config::topology::Topology;
+
+use super::*;
+
+struct Recorded(tempfile::TempDir, Vec<usize>);
+
+impl Recorded {
+    fn new(name: &str, mask: Range<usize>) -> Recorded {
+        let host = Recorded(tempfile::tempdir().unwrap(), mask.collect());
+        let file = format!("{}/tests/kernels/hosts/{name}.txt", env!("CARGO_MANIFEST_DIR"));
+        for line in fs::read_to_string(file).unwrap().lines() {
+            if let Some((file, text)) = line.split_once(":\t") {
+                writeln!(File::options().create(true).append(true).open(host.path(file)).unwrap(), "{text}").unwrap();
+            } else {
+                let (link, target) = line.split_once(" -> ").unwrap();
+                std::os::unix::fs::symlink(target, host.path(link)).unwrap();
+            }
+        }
+        host
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        let path = self.0.path().join(&file[1..]);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        path
+    }
+
+    fn with(self, file: &str, text: &str) -> Recorded {
+        fs::write(self.path(file), text).unwrap();
+        self
+    }
+
+    fn config(&self, lines: &str) -> Config {
+        fs::write(self.path("/zoo.cfg"), format!("dataDir=/data\nclientPort=2181\n{lines}")).unwrap();
+        ringkeeper_config::assemble(&Request::file("/zoo.cfg"), &Root(self.0.path().into())).unwrap()
+    }
+
+    /// The CPUs of the executors, of the journal and of the background.
+    fn placed_by(&self, lines: &str) -> String {
+        match ThreadPlan::new(&Topology::read(&self.1, &Root(self.0.path().into())), &self.config(lines)) {
+            Ok(ThreadPlan { executors, helpers: None }) => format!("{} unpinned", executors.cores.len()),
+            Ok(ThreadPlan { executors, helpers: Some(it) }) => {
+                let cpus = Vec::from_iter(executors.cores.iter().flat_map(|core| core.cpu));
+                format!("{cpus:?} {} {}", it.journal, it.background)
+            }
+            Err(error) => error.to_string(),
+        }
+    }
+
+    fn placed(&self, settings: &str) -> String {
+        self.placed_by(&Vec::from_iter(settings.split_whitespace().map(|it| format!("ringkeeper.{it}"))).join("\n"))
+    }
+
+    fn advice(&self, lines: &str) -> String {
+        let host = Host::read(Root(self.0.path().into()), &self.1, "254:0", None).unwrap();
+        report(&host, &self.config(lines), None).unwrap()
+    }
+}
+
+#[test]
+fn defaults_take_whole_cores_of_one_node_and_few_shards() {
+    for (name, mask, placed) in [
+        ("laptop", 3..4, "[3] 3 3"),
+        ("laptop", 0..2, "[0, 1] 0-1 0-1"),
+        ("laptop", 0..4, "[0, 2, 3, 1] 0-3 1-3"),
+        ("laptop", 0..8, "[0, 2, 4, 6, 3] 1 5,7"),
+        ("two-sockets", 0..32, "[0, 2, 4, 6, 8] 1 3,5,7,9-15"),
+        ("two-sockets", 14..20, "[16, 18, 19, 17] 16-19 17-19"),
+        ("container", 0..16, "3 unpinned"),
+        ("container", 4..7, "[4, 5, 6] 4-6 5-6"),
+    ] {
+        assert_eq!(Recorded::new(name, mask).placed(""), placed, "{name}");
+    }
+}
+
+#[test]
+fn explicit_settings_keep_their_meaning() {
+    let (sockets, container) = (Recorded::new("two-sockets", 0..32), Recorded::new("container", 0..16));
+    for (host, settings, placed) in [
+        (&sockets, "shards=8", "[0, 2, 4, 6, 8, 10, 12, 14, 3] 1 5,7,9,11,13,15"),
+        (&sockets, "replicationCpu=31", "[31, 16, 18, 20, 22] 30 17,19,21,23-29"),
+        (&sockets, "shardCpus=16-17", "[18, 16, 17] 19 20-31"),
+        (&sockets, "replicationCpu=2 shardCpus=3-5,16", "[2, 3, 4, 5, 16] 2-5 0-1,6-15"),
+        (&sockets, "backgroundCpus=0-1 journalCpus=3", "[2, 4, 6, 8, 10] 3 0-1"),
+        (&sockets, "pin=false", "5 unpinned"),
+        (&container, "shards=9", "10 unpinned"),
+        (&container, "pin=true", "[0, 1, 2] 3 4-15"),
+        (&container, "shardCpus=4-7", "[0, 4, 5, 6, 7] 0,4-7 1-3,8-15"),
+    ] {
+        assert_eq!(host.placed(settings), placed, "{settings}");
+    }
+    assert!(sockets.placed("journalCpus=31-32").contains("ringkeeper.journalCpus names CPU 32"));
+    assert!(sockets.placed("pin=false backgroundCpus=1").contains("but ringkeeper.backgroundCpus names some"));
+}
+
+#[test]
+fn a_quota_of_version_1_counts_too() {
+    for (quota, placed) in [("-1", "[0, 1, 2, 3, 4] 5 6-15"), ("50000", "1 unpinned"), ("800000", "5 unpinned")] {
+        let host = Recorded::new("container", 0..16)
+            .with("/proc/self/cgroup", "5:cpuset:/\n4:cpu,cpuacct:/docker/a")
+            .with("/proc/self/mountinfo", "9 1 0:9 /docker/a /groups rw - cgroup cgroup rw,cpu,cpuacct")
+            .with("/groups/cpu.cfs_period_us", "100000\n");
+        assert_eq!(host.with("/groups/cpu.cfs_quota_us", quota).placed(""), placed);
+    }
+}
+
+#[test]
+fn the_advice_is_a_configuration_and_stays_when_it_is_followed() {
+    for (name, cpus, placed, said) in [
+        ("laptop", 8, "[0, 2, 3, 4, 6] 1 5,7", "node 0: CPUs 0-7; cores: 4"),
+        ("two-sockets", 32, "[16, 18, 20, 22, 24] 17 19,21,23,25-31", "for n in 57 58 59; do echo 18,20,22,24 >"),
+        ("container", 16, "3 unpinned", "CPU quota: 2.50"),
+    ] {
+        let host = Recorded::new(name, 0..cpus);
+        let advice = host.advice("");
+        assert_eq!(host.placed_by(&advice), placed);
+        assert!(advice.contains(said) && host.advice(&advice) == advice, "{advice}");
+    }
+}
+
+#[test]
+fn isolated_cpus_are_for_the_executors_and_the_journal() {
+    let isolate = |mask| Recorded::new("two-sockets", mask).with("/sys/devices/system/cpu/isolated", "20-31\n");
+    let advice = isolate(0..20).advice("");
+    assert!(advice.contains("spinBeforeParkUs=50") && advice.contains("CPUAffinity=16-22,24,26,28 "), "{advice}");
+    assert_eq!(isolate(0..32).placed_by(&advice), "[20, 22, 24, 26, 28] 21 16-19");
+    assert_eq!(isolate(0..32).placed("replicationCpu=28 shardCpus=29-31"), "[28, 29, 30, 31] 28 16-19");
+}
+
+#[test]
+fn a_change_is_named_only_while_the_host_needs_it() {
+    for (file, bad, good, change) in [
+        ("/sys/devices/system/cpu/cpu2/cpufreq/scaling_governor", "powersave", "performance", "cpupower -c 2 "),
+        ("/sys/block/vda/queue/scheduler", "none [bfq]", "[none] bfq", "echo none > /sys/block/vda/"),
+        ("/sys/kernel/mm/transparent_hugepage/enabled", "[always] never", "always [never]", "echo madvise"),
+        ("/proc/sys/kernel/numa_balancing", "1", "0", "numa_balancing=0"),
+        ("/proc/sys/net/core/somaxconn", "128", "8192", "somaxconn=4096"),
+        ("/proc/swaps", "Filename\n/swap\n", "Filename\n", "swapoff"),
+        ("/proc/712/comm", "irqbalance\n", "sshd\n", "--now irqbalance"),
+        ("/proc/self/limits", "Max open files 1024 4096", "Max open files 1024 524288", "LimitNOFILE"),
+        ("/proc/self/limits", "Max locked memory 65536", "Max locked memory unlimited", "LimitMEMLOCK"),
+    ] {
+        let host = |text| Recorded::new("laptop", 0..8).with("/sys/block/vda/queue/rotational", "0").with(file, text);
+        assert_eq!([bad, good].map(|text| host(text).advice("").contains(change)), [true, false], "{file}");
+    }
+}

@@ -1,0 +1,67 @@
+"""Where a running server's threads are, the metrics of its executors, and `tune` on this host."""
+
+import os
+import re
+import subprocess
+import urllib.request
+from pathlib import Path
+
+from fixture import servers
+from member import wait_for
+
+FIRST, LAST = min(os.sched_getaffinity(0)), max(os.sched_getaffinity(0))
+
+
+def threads(server):
+    """The workers that the kernel starts for a ring are left out."""
+    names = {int(task.name): (task / "comm").read_text().strip() for task in Path(f"/proc/{server.process.pid}/task").iterdir()}
+    return [(name, os.sched_getaffinity(number)) for number, name in names.items() if not name.startswith("iou-")]
+
+
+def test_every_thread_of_a_member_has_its_cpus(ensemble):
+    cpus = {"replicationCpu": FIRST, "shardCpus": FIRST, "journalCpus": FIRST, "backgroundCpus": LAST}
+    three = ensemble(3, settings="".join(f"ringkeeper.{key}={cpu}\n" for key, cpu in cpus.items()))
+    with three.leader().connect() as client:
+        client.create("/written")
+    found = threads(three.leader())
+    assert dict(found).keys() >= {"log", "journal"}
+    assert found == [(name, {FIRST if re.match(r"replica|journal$", name) else LAST}) for name, _ in found]
+
+
+def test_each_executor_shows_its_work(ensemble):
+    port, = servers.unused_ports(1)
+    settings = f"admin.enableServer=true\nadmin.serverPort={port}\nringkeeper.shards=2\n"
+    server = ensemble(1, settings=settings)[1]
+
+    def scrape(name):
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
+            rows = re.findall(rf'^ringkeeper_executor_{name}{{executor=".*(shard\d)"}} (.*)', answer.read().decode(), re.M)
+        return [float(value) for _, value in sorted(rows)]
+
+    with server.connect() as one, server.connect() as other:
+        for client in [one, other] * 50:
+            client.set("/", b"x")
+        wait_for("the batches are counted", lambda: scrape("mailbox_wait_seconds_count")[1] >= 50, 30)
+        wait_for("the connections are counted", lambda: sum(scrape("connections")) == 2, 30)
+        assert scrape("busy_seconds_total")[1] > 0 and scrape("mailbox_wait_seconds_sum")[1] > 0
+    wait_for("they are gone", lambda: scrape("connections") == [0, 0], 30)
+
+
+def test_tune_changes_nothing_and_a_server_starts_with_its_lines(ensemble, ringkeeper):
+    server = ensemble(1, start=False)[1]
+    server.data_log = server.data / "not/yet"
+    cfg = server.write_configuration()
+    before = sorted(server.directory.rglob("*"))
+    server.settings = ringkeeper("tune", cfg)
+    assert sorted(server.directory.rglob("*")) == before and re.search(r"a sync takes [\d.]+ ms", server.settings)
+    server.data_log = None
+    wait_for("it serves", server.launch().serves, 60)
+    assert "\nringkeeper." in ringkeeper("tune", cfg)
+
+
+def test_tune_names_what_it_cannot_use(tmp_path):
+    (cfg := tmp_path / "zoo.cfg").write_text("clientPort=2181\ndataDir=/proc/none\n")
+    for words, code, said in [([cfg], 1, "cannot measure syncs in /proc"), ([tmp_path / "none"], 2, "none"),
+                              ([cfg, "--interface", "../x"], 1, 'no interface "../x"')]:
+        done = subprocess.run([servers.ringkeeper_binary(), "tune", *words], capture_output=True, text=True)
+        assert done.returncode == code and said in done.stderr, done
