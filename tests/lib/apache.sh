@@ -72,6 +72,26 @@ tools() {
     need kill:procps xz:xz-utils ip:iproute2
 }
 
+# For tests/kernels: an emulator, a disk with a volatile cache, and Debian 11's kernel and busybox, which are only unpacked.
+guest() {
+    need qemu-system-x86_64:qemu-system-x86 nbdkit:nbdkit strace:strace mkfs.ext4:e2fsprogs
+    [ -e "$CACHE/guest/.ready" ] && return 0
+    say "Linux 5.10"
+    rm -rf "$CACHE/guest" && mkdir -p "$CACHE/guest/apt/lists/partial"
+    (
+        cd "$CACHE/guest/apt"
+        apt-get indextargets --no-release-info --format 'deb $(REPO_URI) bullseye main' 'Release: bookworm' 'Component: main' | sort -u >sources
+        apt=(-qq -o Dir::Etc::SourceList="$PWD/sources" -o Dir::Etc::SourceParts=- -o Dir::State::Lists="$PWD/lists"
+            -o Dir::State::status=/dev/null -o Dir::Cache="$PWD" -o APT::Sandbox::User="$(id -un)")
+        apt-get "${apt[@]}" update
+        apt-get "${apt[@]}" download busybox-static "$(apt-cache "${apt[@]}" depends linux-image-cloud-amd64 | grep -o 'linux-image-5.*' | head -1)"
+        for package in *.deb; do dpkg-deb -x "$package" ..; done
+    )
+    rm -rf "$CACHE/guest/apt"
+    "$CACHE/guest/bin/busybox" depmod -b "$CACHE/guest" "$(ls "$CACHE/guest/lib/modules")"
+    touch "$CACHE/guest/.ready"
+}
+
 # The same for those that make networks and disks.
 system() {
     tools

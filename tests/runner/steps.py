@@ -41,9 +41,9 @@ def ensemble(name: str, size: str, options: str, needs: str) -> Step:
     return suite(name, size, f"bash tests/ensemble/run.sh --matrix short --parts {options}", f"debian venv jars39 {needs}")
 
 
-def pytest(name: str, size: str, marked: str, needs: str) -> Step:
+def pytest(name: str, size: str, marked: str, needs: str, folder: str = "tests/servers") -> Step:
     python = f"{os.environ.get('RINGKEEPER_CACHE', os.path.expanduser('~/.cache/ringkeeper'))}/venv/bin/python"
-    return Step(name, [size], [[python, "-m", "pytest", "tests/servers", "-m", marked]], needs=["venv", *needs.split()], needs_server=True)
+    return Step(name, [size], [[python, "-m", "pytest", folder, "-m", marked]], needs=["venv", *needs.split()], needs_server=True)
 
 
 def seeds(variable: str) -> dict[str, str]:
@@ -118,6 +118,7 @@ STEPS = [
 
 NEW_SEED = os.environ.get("RINGKEEPER_FIRST", str(random.randrange(10**6, 10**12)))
 STEPS += [
+    replace(pytest("kernels", NIGHTLY, "", "guest", "tests/kernels"), on_lto=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
     *(replace(step, name=f"{step.name}-long", sizes=[NIGHTLY], arguments=["no_seed_breaks_a_promise", "--nocapture"],
               environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
