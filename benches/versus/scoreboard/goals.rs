@@ -10,7 +10,7 @@ use crate::party::Party;
 use crate::server::Manner;
 use crate::{generator, single, table};
 
-const CPU: &str = "/server_cpu_s_per_million";
+pub const CPU: &str = "/server_cpu_s_per_million";
 const RECORD: &str = "tests/instructions/expected.txt";
 
 /// Title and arguments of the loads, and whether the floor takes them.
@@ -47,7 +47,7 @@ fn plain_row(title: &str, values: impl IntoIterator<Item = Option<f64>>, most: f
     row(title, values.collect(), Goal::AtMost(most), show);
 }
 
-fn ours(options: &Options) -> Vec<Kind> {
+pub fn ours(options: &Options) -> Vec<Kind> {
     options.kinds().into_iter().filter(|kind| kind.is_ours()).collect()
 }
 
@@ -113,14 +113,6 @@ impl Rates {
         self.0[load].1.iter().find(|(other, _)| *other == kind).map(|(_, series)| series)
     }
 
-    /// The engine with the higher rate, or with less CPU time.
-    fn floor(&self, load: usize, figure: &str) -> Option<&Series> {
-        let floors = self.0[load].1.iter().filter(|(kind, _)| kind.is_floor());
-        let sign = if figure == RATE { 1.0 } else { -1.0 };
-        let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
-        scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, series)| series)
-    }
-
     fn print_ratios(&self, options: &Options) {
         let [reads, writes, churn, few_writes, mixed, large] = std::array::from_fn(|load| load);
         let large_title = format!("10:1 with {} znodes, to the same with 1,000", grouped(options.znodes));
@@ -135,7 +127,8 @@ impl Rates {
         ];
         for (title, load, base, figure, goal) in rows {
             let ratio = |kind| -> Option<Ratio> {
-                let base = base.map_or_else(|| self.floor(load, figure), |base| self.of(base, kind))?;
+                let base =
+                    base.map_or_else(|| rounds::better_floor(&self.0[load].1, figure), |base| self.of(base, kind))?;
                 self.of(load, kind)?.to(options, base, figure)
             };
             let values = ours(options).into_iter().map(|kind| ratio(kind).map(|it| (it.middle, it.text)));

@@ -6,6 +6,7 @@
 //!     latency    latency against load on those members
 //!     plot       the same as a picture
 //!     cores      a write on one core and across two, without sockets
+//!     threads    few writers, the shards of a large host, context switches
 //!     rounds     alternating rounds, and what failed
 //!     apache     the jars of 3.9, and the warming of its JIT
 
@@ -17,6 +18,7 @@ mod latency;
 mod members;
 mod plot;
 mod rounds;
+mod threads;
 
 use std::path::PathBuf;
 use std::time::Instant;
@@ -39,6 +41,8 @@ pub enum Part {
     Latency,
     /// A write across two cores, in this program's own build
     Cores,
+    /// Few writers beside the floor, the shards of a large host, and context switches
+    Threads,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -97,6 +101,9 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
     if board.has(Part::Cores) {
         part("two cores", &|_| cores::print(options));
+    }
+    if board.has(Part::Threads) {
+        part("threads", &|failures| threads::print(options, failures));
     }
     failures.outcome()
 }

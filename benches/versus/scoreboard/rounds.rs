@@ -100,6 +100,14 @@ impl Series {
     }
 }
 
+/// The floor's engine with the higher rate, or with less CPU time.
+pub fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a Series> {
+    let floors = all.iter().filter(|(kind, _)| kind.is_floor());
+    let sign = if figure == RATE { 1.0 } else { -1.0 };
+    let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
+    scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, series)| series)
+}
+
 pub struct Ratio {
     /// The median of the rounds' ratios.
     pub middle: f64,

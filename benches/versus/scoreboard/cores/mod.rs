@@ -53,6 +53,9 @@ pub fn print(options: &Options) -> Result<(), String> {
         text += &table::line([layout.title.to_owned(), table::rate(middle(0))].into_iter().chain(busy));
     }
     println!("### A write across two cores\n\n{text}");
+    let mut gains = Vec::from_iter(rounds[1].iter().zip(&rounds[0]).map(|(two, one)| two[0] / one[0]));
+    let (gain, least, most) = (median(&mut gains), gains[0], gains[gains.len() - 1]);
+    println!("Writes with the shard on a second core, to both on one: {gain:.2} ({least:.2} to {most:.2}).");
     println!("The time for which each machine is busy with one write. Medians of {}.\n", pace.show());
     Ok(())
 }
