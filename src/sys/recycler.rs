@@ -61,6 +61,24 @@ fn system_layout(layout: Layout) -> Layout {
     Class::of(layout).map_or(layout, Class::layout)
 }
 
+/// A block that was freed a batch ago has left the near caches, or lies in those of the core that freed it. Until this
+/// core owns its lines, the next atomic operation would wait for the stores to them.
+#[inline(always)]
+#[cfg_attr(not(target_arch = "x86_64"), expect(unused_variables))]
+fn prefetch_for_write(block: *mut Block, class: Class) {
+    // SAFETY: a prefetch of any address is harmless, and an x86-64 that lacks the instruction skips it.
+    #[cfg(target_arch = "x86_64")]
+    unsafe {
+        // Four points from the block's start to its end: each line of a usual znode, and none of another block.
+        let third = class.0.wrapping_mul(STEP / 3).wrapping_add(7);
+        std::arch::asm!(
+            "prefetchw [{0}]", "prefetchw [{0} + {1}]", "prefetchw [{0} + {1} * 2]", "prefetchw [{2} + {1} * 2]",
+            in(reg) block.addr(), in(reg) third, in(reg) block.addr().wrapping_add(third),
+            options(nomem, nostack, preserves_flags),
+        );
+    }
+}
+
 /// The free blocks of one thread.
 struct Kept {
     lists: [List; CLASSES],
@@ -86,12 +104,7 @@ impl Kept {
         let block = Some(list.first.get()).filter(|block| !block.is_null())?;
         // SAFETY: `push` has written it, and only this list has it.
         list.first.set(unsafe { (*block).next });
-        // A block that was freed a batch ago has left the near caches.
-        // SAFETY: a prefetch of any address is harmless, and every x86-64 has the instruction.
-        #[cfg(target_arch = "x86_64")]
-        unsafe {
-            std::arch::x86_64::_mm_prefetch(list.first.get().cast(), std::arch::x86_64::_MM_HINT_T0);
-        }
+        prefetch_for_write(list.first.get(), class);
         list.len.set(list.len.get().wrapping_sub(1));
         self.count.set(self.count.get().wrapping_sub(1));
         Some(block.cast())

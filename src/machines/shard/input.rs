@@ -395,6 +395,8 @@ impl Shard {
             // One allocation serves many requests: each takes its part of the arena.
             if self.arena.capacity() < payload.len() {
                 self.arena = bytes::BytesMut::with_capacity(payload.len().max(ARENA_BYTES));
+                // The replica's core has read this memory last. A store to each cache line takes all back at once.
+                self.arena.spare_capacity_mut()[..ARENA_BYTES].iter_mut().step_by(64).for_each(|it| _ = it.write(0));
             }
             self.arena.extend_from_slice(&payload[RequestHeader::BYTES..]);
             self.arena.split().freeze()
