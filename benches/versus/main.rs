@@ -50,6 +50,10 @@ use clap::Parser;
 
 use options::Row;
 
+/// The server's, for the machines that run in this process.
+#[global_allocator]
+static ALLOCATOR: ringkeeper_sys::recycler::Recycler = ringkeeper_sys::recycler::Recycler;
+
 fn main() -> std::process::ExitCode {
     let options = options::Options::parse();
     let outcome = match options.whole {

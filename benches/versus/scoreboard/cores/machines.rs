@@ -9,6 +9,7 @@ use ringkeeper::mail::{ToReplica, ToShard};
 use ringkeeper::replica::{self, NoMedia, Replica, SnapshotSettings};
 use ringkeeper::runtime::{Inbox, Outbox, Wake, mailbox};
 use ringkeeper::shard::{self, Shard};
+use ringkeeper_state::tree::PREFETCHED;
 
 /// Znodes, their paths and the writes in a shard's turn are as in `tests/instructions`.
 const ZNODES: usize = 8192;
@@ -42,8 +43,10 @@ impl Machine for ReplicaSide {
     }
 
     fn turn(&mut self) -> Result<usize, String> {
-        for mail in self.inbox.drain() {
-            self.replica.on_mail(mail, NOW, &mut self.says);
+        let mut mail = self.inbox.drain();
+        while mail.len() > 0 {
+            self.replica.prefetch(&mail.as_slice()[..mail.len().min(PREFETCHED)]);
+            mail.by_ref().take(PREFETCHED).for_each(|mail| self.replica.on_mail(mail, NOW, &mut self.says));
         }
         self.replica.on_turn_end(NOW, &mut self.says);
         while !self.says.disk.is_empty() {
