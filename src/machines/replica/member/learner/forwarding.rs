@@ -557,6 +557,15 @@ impl Forwarding {
         let Revalidated { session, valid } = answer;
         // The observer that asked may be gone.
         let PendingRevalidation { requester, timeout_ms, move_count, last_move } = self.take_revalidation(session)?;
+        // This handshake's move casts no doubt on the later handshakes here.
+        for later in self.revalidations.get_mut(&session).into_iter().flatten().map(|sent| &mut sent.pending) {
+            if valid
+                && (move_count, later.move_count) == (1, 1)
+                && mark("a member knows the order of its own handshakes")
+            {
+                later.move_count = 0;
+            }
+        }
         let core = &mut *cx.core;
         match (requester, valid, core.sessions.contains(session)) {
             (Requester::Client(origin), true, true) => {
