@@ -2,7 +2,9 @@
 //! (invariant 39), the other members' clients must not notice (57), and a connection that its client has left must not
 //! write any more (6).
 
-use ringkeeper_wire::base::{Epoch, LinkId};
+use ringkeeper_state::mail::Lease;
+use ringkeeper_wire::base::{Epoch, Instant, LinkId};
+use ringkeeper_wire::marks::mark;
 
 use super::machine::Machine;
 use super::member::Stop;
@@ -146,8 +148,14 @@ impl<M: Machine> Cluster<M> {
                 true => self.plan.is_steady(number) && (self.members[member].votes || !self.plan.observer_masters),
                 false => client.asked.is_empty() && self.members[member].votes,
             };
+            // These requests may not be reported before the leader dies, and then the lease counts from the earlier ones.
+            let lease_end = Lease::life(Instant(link.checker.answered), client.timeout_ms).0;
+            let is_nearly_over = dying.is_some()
+                && link.checker.answered > 0
+                && lease_end < self.now + QUICK_US + 100_000
+                && mark("a silent client's lease may end in an election");
             // Overlapping handshakes leave the session's last move in doubt.
-            let has_settled = is_checked && !client.handshakes_overlap;
+            let has_settled = is_checked && !client.handshakes_overlap && !is_nearly_over;
             links.extend((is_open && has_settled && client.timeout_ms.min(opened_ms) >= 800).then_some((id, member)));
             let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
             let mut ops = vec![write(), sync, write(), read, write()];

@@ -1,9 +1,13 @@
 //! The faults: they begin one after the other, and several may last at the same time. A majority of voters always keeps
 //! its disks.
 
+use ringkeeper_wire::marks::mark;
+
 use super::machine::Machine;
+use super::quorum::QuorumRule;
 use super::standalone_expiry::Paused;
 use super::world::{Cluster, WorldEvent};
+use crate::protocol::Op;
 
 impl<M: Machine> Cluster<M> {
     pub(super) fn chaos(&mut self) -> Result<(), String> {
@@ -99,10 +103,20 @@ impl<M: Machine> Cluster<M> {
         lists.all(|list| list.voters() & 1 << member == 0 || list.can_spare(missed | 1 << member))
     }
 
+    /// A leader may log a list that is on its way before it notices the loss, and the ensemble would rightly refuse.
+    pub(super) fn can_spare_disk(&self, member: usize) -> bool {
+        let (without, voters) = (self.without_history(), self.liveness.asked_voters);
+        let mut asked = self.connections.values().flat_map(|it| &it.link.checker.asked);
+        let is_needed = voters & 1 << member != 0
+            && !QuorumRule::from(voters).can_spare(without | 1 << member)
+            && asked.any(|asked| matches!(asked.op, Op::Reconfig { .. }))
+            && mark("a list on its way needs the disk");
+        self.can_spare(member, without) && !is_needed
+    }
+
     /// Replaces or damages a disk, if a majority of voters keeps theirs.
     pub(super) fn fail_disk(&mut self, member: usize) {
-        let without = self.without_history();
-        let bearable = self.can_spare(member, without);
+        let bearable = self.can_spare_disk(member);
         let is_beside_foreign = self.has_foreign_disk() && !self.members[member].file_faults.is_foreign;
         if self.liveness.is_on() || !bearable || is_beside_foreign || !self.members[member].has_started {
             return;

@@ -20,6 +20,8 @@ const BUSY_DISK_US: u64 = 2_000;
 /// The state of the liveness phase.
 #[derive(Default)]
 pub struct Liveness {
+    /// The voters of the list that the operator has asked for last, as a set of bits.
+    pub asked_voters: u64,
     /// When the phase began; `None` while faults are still injected.
     pub began: Option<u64>,
     /// Clients only ping.

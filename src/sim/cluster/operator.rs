@@ -99,6 +99,7 @@ impl<M: Machine> Cluster<M> {
         }
         let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
         let version = if known > 0 && self.rng.chance(300) { known } else { -1 };
+        self.liveness.asked_voters = voters;
         self.ask(client, vec![Op::Reconfig { joining, leaving, members, version }]);
     }
 

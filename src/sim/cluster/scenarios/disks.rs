@@ -147,3 +147,30 @@ fn a_leaders_snapshot_takes_the_last_inode() {
         s.must_agree()
     });
 }
+
+/// The simulator must not destroy one of two voters' disks.
+#[test]
+fn a_disk_is_lost_while_a_list_of_two_is_on_its_way() {
+    scenario(&Plan { reconfigs: true, ..calm() }, "a list on its way needs the disk", Invariant(39), |s| {
+        let [leader, staying, leaving] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(200)?;
+        s.liveness.asked_voters = 1 << leader | 1 << staying;
+        s.submit(Op::Reconfig {
+            joining: String::new(),
+            leaving: (leaving + 1).to_string(),
+            members: None,
+            version: -1,
+        });
+        let is_lost = s.can_spare_disk(staying);
+        s.isolate(staying);
+        s.wait(20)?;
+        s.stop(staying);
+        is_lost.then(|| s.lose_disk(staying));
+        s.heal();
+        s.restart(leader)?;
+        s.boot(staying)?;
+        s.wait(1_000)?;
+        s.settle()
+    });
+}

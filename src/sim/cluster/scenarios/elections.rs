@@ -3,6 +3,7 @@
 use super::script::{FOR_GOOD, set};
 use super::*;
 use crate::cluster::lasting_faults::LastingFault;
+use crate::cluster::member::Stop;
 use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
 
@@ -128,5 +129,36 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
         s.settle()?;
         s.connect_to(1)?;
         s.write(b"the joiner leads")
+    });
+}
+
+#[test]
+fn two_handshakes_of_a_session_wait_at_one_member_before_an_election() {
+    scenario(&calm(), "a member knows the order of its own handshakes", Invariant(57), |s| {
+        let [leader, _, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(200)?;
+        s.cut(follower, leader);
+        for _ in 0..2 {
+            s.call(follower, 10_000)?;
+            s.wait(20)?;
+        }
+        s.heal_at_once();
+        s.wait(300)?;
+        s.stop(leader);
+        s.within(1_000, 57, |s| s.write(b"on the second connection"))
+    });
+}
+
+/// The check must allow for the time that the session has been silent before.
+#[test]
+fn the_leader_dies_when_a_short_session_has_been_silent_for_long() {
+    let plan = Plan { tick_ms: 200, epoch_file_us: 60_000, ..calm() };
+    scenario(&plan, "a silent client's lease may end in an election", Invariant(57), |s| {
+        let [_, _, follower] = s.roles();
+        s.connect_for(follower, 800)?;
+        s.write(b"the last sign of life")?;
+        s.wait(430)?;
+        s.lose_leader(Stop::Kill)
     });
 }
