@@ -23,6 +23,8 @@ pub struct Heard {
     /// The last handshake that each member's shard received, with its timeout. A leader without learners knows only its
     /// own.
     hellos: BTreeMap<usize, (u64, i32)>,
+    /// When each member last granted a handshake.
+    grants: BTreeMap<usize, u64>,
     /// The lowest timeout that the client may believe to be negotiated.
     pub timeout_ms: i32,
     /// The timeout that its latest connection has asked for.
@@ -68,6 +70,10 @@ impl ExpiryChecker {
     /// A member, which may be the leader, receives a handshake for the session.
     pub fn on_hello(&mut self, session: i64, member: usize, timeout_ms: i32, now: u64) {
         self.sessions.entry(session).or_default().hellos.insert(member, (now, timeout_ms));
+    }
+
+    pub fn on_welcome(&mut self, session: i64, member: usize, now: u64) {
+        self.sessions.entry(session).or_default().grants.insert(member, now);
     }
 
     /// A new connection of the client asks for this timeout.
@@ -119,8 +125,10 @@ impl ExpiryChecker {
             Some((_, told_ms)) => touch.timeout_ms.min(*told_ms),
             // A leader that is cut off does not learn of a longer timeout that its successor grants.
             None if is_own
-                && hello.is_none()
                 && touch.requested_with_ms < touch.timeout_ms
+                && hello.is_none_or(|(at, _)| {
+                    touch.grants.get(&leader) < Some(at) && mark("a handshake without a grant sets no timeout")
+                })
                 && mark("a leader knows only the shorter timeout") =>
             {
                 touch.requested_with_ms
@@ -180,6 +188,7 @@ mod tests {
         assert!(checker.check_expiry(7, 0, 0, 450_000).is_err());
         assert!(checker.check_expiry(7, 0, 0, 500_000).is_ok());
         checker.on_hello(7, 0, 2000, 200_000);
+        checker.on_welcome(7, 0, 200_100);
         assert!(checker.check_expiry(7, 0, 0, 700_000).is_err(), "it has granted the longer one itself");
     }
 

@@ -230,6 +230,7 @@ impl<M: Machine> Cluster<M> {
                     .and_then(|()| expiries.check_answer(&link.checker, belief))
                     .map_err(|why| format!("link {id} at member {member}: {why}"))?;
                 if was_handshake && link.checker.session != 0 {
+                    expiry.on_welcome(link.checker.session, member, *now);
                     expiry.on_timeout_granted(link.checker.session, link.checker.timeout_ms);
                     let origin = Origin { shard: ShardId(link.checker.shard), conn };
                     standalone_expiry.on_granted(link.checker.session, origin, link.checker.timeout_ms, *now);

@@ -68,29 +68,37 @@ fn the_operator_ends_a_session_that_has_just_ended() {
     });
 }
 
+/// The session has 0.8 s at a leader that is cut off, and gets 4 s from the next one. Returns the former.
+fn renew_behind_the_leaders_back(s: &mut Script) -> Step<usize> {
+    let ([leader, first, second], epoch) = (s.roles(), s.epoch());
+    s.connect_for(leader, 800)?;
+    s.request(Op::Ping)?;
+    s.cut(first, leader);
+    s.cut(second, leader);
+    s.reset_link(first, leader)?;
+    s.reset_link(second, leader)?;
+    s.isolate(leader);
+    s.until("the others have a leader", |s| s.epoch() > epoch && s.serves(first))?;
+    s.wait(50)?;
+    s.connect_for(first, 4_000)?;
+    Ok(leader)
+}
+
 /// The check must judge each leader by the timeout that it can know.
 #[test]
 fn the_next_leader_grants_a_longer_timeout_than_one_that_is_cut_off_knows() {
-    scenario(
-        &Plan { tick_ms: 200, sync_limit: 20, ..calm() },
-        "a leader knows only the shorter timeout",
-        Invariant(19),
-        |s| {
-            let ([leader, first, second], epoch) = (s.roles(), s.epoch());
-
-            s.connect_for(leader, 800)?;
-            s.request(Op::Ping)?;
-            s.cut(first, leader);
-            s.cut(second, leader);
-            s.reset_link(first, leader)?;
-            s.reset_link(second, leader)?;
-            s.isolate(leader);
-            s.until("the others have a leader", |s| s.epoch() > epoch && s.serves(first))?;
-            s.wait(50)?;
-            s.connect_for(first, 4_000)?;
-            s.wait(3_000)
-        },
-    );
+    let plan = Plan { tick_ms: 200, sync_limit: 20, ..calm() };
+    scenario(&plan, "a leader knows only the shorter timeout", Invariant(19), |s| {
+        renew_behind_the_leaders_back(s)?;
+        s.wait(3_000)
+    });
+    scenario(&plan, "a handshake without a grant sets no timeout", Invariant(19), |s| {
+        let former = renew_behind_the_leaders_back(s)?;
+        // The shard reads the handshake, and the replica does not get it before the session expires.
+        s.clients[CLIENT].password[0] ^= 1;
+        s.call(former, 4_000)?;
+        s.wait(3_000)
+    });
 }
 
 /// The check must not demand that the last connection survives an election.
