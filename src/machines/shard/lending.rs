@@ -19,6 +19,9 @@ pub const LENT_BYTES_MIN: usize = 32 << 10;
 /// Linux takes no more slices in one call (IOV_MAX).
 const SLICES_MAX: usize = 1024;
 
+/// For the connections that one turn closes. A herd shares one value, and a copy for each would be counted nowhere.
+const LAST_COPIES_MAX: usize = 8;
+
 impl Shard {
     /// The driver will ask [`Shard::is_lending`] whenever this new connection is dirty.
     #[doc(hidden)]
@@ -59,6 +62,9 @@ impl Shard {
 
     /// The connection is closed behind its output. A reply that has begun is part of that, unless it is too long.
     pub(super) fn copy_last_reply(&mut self, conn: ConnId, out: &mut Effects) {
+        if out.close.len() >= LAST_COPIES_MAX {
+            return;
+        }
         let is_owed = |sliced: &mut Box<Sliced>| matches!(&**sliced, Sliced::Reply(reply) if reply.rest.len() <= limits::LAST_OUTPUT_BYTES_MAX);
         let mut rest = self.conns.get_mut(conn).and_then(|c| c.sliced.take_if(is_owed)).map(|sliced| *sliced);
         while let Some(Sliced::Reply(reply)) = rest {

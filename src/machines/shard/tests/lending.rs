@@ -125,3 +125,16 @@ fn a_client_that_is_closed_gets_the_rest_of_its_lent_reply() {
     });
     assert!(lent.len() > 70_000 && lent == copied);
 }
+
+#[test]
+fn a_herd_that_is_closed_gets_few_copies() {
+    let (mut rig, _) = with_large_znode(true);
+    let herd = [(); 20].map(|()| rig.connect());
+    for conn in herd {
+        rig.shard.allow_lending(conn);
+        rig.send(conn, &get_data(1, "/a", false));
+        rig.end_turn();
+    }
+    herd.iter().for_each(|conn| rig.shard.close(*conn, &mut rig.out));
+    assert_eq!(herd.iter().filter(|conn| rig.output(**conn).len() > 70_000).count(), 8);
+}
