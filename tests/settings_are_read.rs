@@ -68,8 +68,11 @@ fn unread<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let (table, server) = (fs::read_to_string(src().join("config/keys.rs")).unwrap(), server_code(&src()));
     let read: Vec<&str> = fields(&server).filter_map(|(name, is_written)| (!is_written).then_some(name)).collect();
     // Some have no field, and are read from the effective settings.
-    let is_read_by_name =
-        |key: &str| ["text", "value"].iter().any(|reader| server.contains(&format!("{reader}(\"{key}\")")));
+    let constant = |key: &str| server.split_once(&format!(": &str = \"{key}\";"))?.0.rsplit(' ').next();
+    let is_read_by_name = |key: &str| {
+        ["text", "value"].iter().any(|reader| server.contains(&format!("{reader}(\"{key}\")")))
+            || constant(key).is_some_and(|name| server.contains(&format!("named(config, {name})")))
+    };
     let is_unread = |key: &&str| {
         let code = code_of(&table, key);
         let written: Vec<&str> = fields(&code).filter_map(|(name, is_written)| is_written.then_some(name)).collect();

@@ -59,11 +59,13 @@ class Guest:
         wait_for("the disk is served", socket.exists, 30)
         self.address = "127.0.0.1", servers.unused_ports(1)[0]
         options = f"""-nodefaults -display none -no-reboot -serial stdio -accel tcg -cpu Westmere -m 1024 {machine}
-            -device virtio-blk-pci,drive=disk,bus=pci.0 -device virtio-net-pci,netdev=net,romfile=,bus={"far" if "pxb" in machine else "pci.0"}
+            -device virtio-blk-pci,drive=disk,bus=pci.0
+            -device virtio-net-pci,netdev=net,romfile=,bus={"far" if "pxb" in machine else "pci.0"}
             -netdev user,id=net,restrict=on,hostfwd=tcp:127.0.0.1:{self.address[1]}-:2181"""
         self.qemu = subprocess.Popen(
             ["qemu-system-x86_64", *options.split(), "-kernel", *FILES.glob("boot/vmlinuz-*"), "-initrd", folder / "initrd",
-             "-drive", f"id=disk,if=none,format=raw,file=nbd:unix:{socket}", "-append", f"console=ttyS0 loglevel=1 panic=-1 no_timer_check {boot}"],
+             "-drive", f"id=disk,if=none,format=raw,file=nbd:unix:{socket}",
+             "-append", f"console=ttyS0 loglevel=1 panic=-1 no_timer_check {boot}"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0, preexec_fn=servers.die_with_parent)
 
     def __enter__(self):

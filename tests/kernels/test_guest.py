@@ -6,8 +6,9 @@ import re
 import threading
 
 import pytest
-from client import Client
 from guest import Guest, wait_for
+
+from client import Client
 
 CONFIGURATION = "dataDir=/data/zk clientPort=2181 tickTime=20000 maxClientCnxns=0 preAllocSize=1024 snapCount=300"
 

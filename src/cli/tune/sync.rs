@@ -1,7 +1,7 @@
 //! Times synced writes to a scratch file, made as the journal makes them.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -32,14 +32,13 @@ impl std::fmt::Display for Latency {
 
 pub fn measure(folder: &Path) -> io::Result<Latency> {
     let path = folder.join(format!(".ringkeeper-tune-{:016x}", ringkeeper_sys::random::seed()));
-    let mut file = File::create_new(&path)?;
+    let file = File::create_new(&path)?;
     let journal = JournalFile::open(SegmentId(0), &path, true, false);
     // Without a name the file goes with the process, however that ends.
     fs::remove_file(&path)?;
     let mut journal = journal?;
     // A segment has its blocks before it is written.
-    file.write_all(&vec![0; WRITES_MAX * BLOCK_BYTES])?;
-    file.sync_all()?;
+    ringkeeper_sys::durable::append(&file, &vec![0; WRITES_MAX * BLOCK_BYTES])?;
     let (began, mut times) = (Instant::now(), Vec::new());
     while times.is_empty() || times.len() < WRITES_MAX && began.elapsed() < TIME_MAX {
         let before = Instant::now();

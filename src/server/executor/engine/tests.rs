@@ -323,7 +323,7 @@ fn a_closed_client_is_reported_in_every_state() {
                 (0..4).for_each(|_| drop(echo.turn()));
             }
             let is_received_for = echo.engine.ring.as_mut().is_some_and(|ring| ring.has(token));
-            assert_eq!(is_received_for, rounds > 0 && name != "epoll", "{name}");
+            assert_eq!(is_received_for, rounds > 0 && !["epoll", "ring for sends"].contains(&name), "{name}");
             if resets {
                 SockRef::from(&client).set_linger(Some(std::time::Duration::ZERO)).unwrap();
             }
