@@ -1,5 +1,6 @@
 //! The command line of `ringkeeper bench`.
 
+use ringkeeper_wire::base::duration::flag as parse_duration;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -425,20 +426,5 @@ impl BenchArgs {
             return Err("--root must be a path like /bench".into());
         }
         Ok(())
-    }
-}
-
-/// Parses a time: `10s`, `250ms`, `2m`; a bare number means seconds.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "" | "s" => 1.0,
-        "ms" => 1e-3,
-        "m" => 60.0,
-        _ => return Err(format!("`{text}` is no time (like 10s, 250ms, 2m)")),
-    };
-    match digits.parse::<f64>() {
-        Ok(number) if (0.0..1e9).contains(&number) => Ok(Duration::from_secs_f64(number * unit)),
-        _ => Err(format!("`{text}` is no time (like 10s, 250ms, 2m)")),
     }
 }

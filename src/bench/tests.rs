@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 
-use super::args::parse_duration;
 use super::mirror::{Fault, Mirror};
 use super::*;
+use ringkeeper_wire::base::duration::flag as parse_duration;
 
 const ROOT: &str = "/bench-test";
 

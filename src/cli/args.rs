@@ -74,7 +74,7 @@ pub enum Command {
     Backup(Box<ringkeeper_tools::backup::BackupArgs>),
     /// List the changes of a znode, a subtree or a session: when, what, and by whom.
     History(Box<ringkeeper_tools::history::HistoryArgs>),
-    /// Bring a znode and all below it back to an earlier state; shows the difference first.
+    /// Undo the last accident at a znode, or take it and all below it back to an earlier state; shows the difference first.
     Undo(Box<ringkeeper_tools::history::UndoArgs>),
     /// End a client's session, and so free its locks; for the super user.
     EndSession(Box<ringkeeper_tools::end_session::EndSessionArgs>),

@@ -65,6 +65,12 @@ impl ConnectArgs {
     #[doc(hidden)]
     pub const DEFAULT_SERVER: &str = "127.0.0.1:2181";
 
+    /// Whether [`ConnectArgs::options`] can be called again: a pipe gives its content only once.
+    #[doc(hidden)]
+    pub fn is_rereadable(&self) -> bool {
+        self.stores.files().chain(&self.login.password_file).all(|it| it.is_file())
+    }
+
     /// Reads the files that the options name. Errors: what is wrong with which option.
     pub fn options(&self) -> Result<Options, String> {
         let mut stores = self.stores.clone();

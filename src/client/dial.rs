@@ -70,7 +70,7 @@ pub const NO_CLIENT_PORT: &str = "does not answer like a client port";
 pub const CLOSES: &str = "it closes the connection";
 
 /// A socket error in words for the user.
-fn explain(error: &io::Error) -> String {
+pub fn explain(error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
         ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),

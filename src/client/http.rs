@@ -1,8 +1,11 @@
-//! One blocking request to an AdminServer. An HTTP/1.0 response has no chunks: it ends with the connection.
+//! One blocking request to an AdminServer.
 
+mod link;
 mod transfer;
 
+use std::io::{self, ErrorKind, Read};
 use std::net::IpAddr;
+use std::time::Instant;
 
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
@@ -93,17 +96,18 @@ fn exchange(
     method: &str,
     target: &str,
 ) -> Result<Value, Error> {
-    let (tls, claim) = (&options.tls, claim(login, options)?);
-    let request =
-        format!("{method} {target} HTTP/1.0\r\nHost: {address}\r\nAuthorization: {claim}\r\nContent-Length: 0\r\n\r\n");
-    let answer = dial::exchange(options, address, &request)?;
-    let (status, body) = parse_response(&answer).ok_or_else(|| {
-        Error::Protocol(match tls.is_none() && Protocol::at(options, address) == Protocol::Tls {
-            true => format!("{address} wants TLS: give --trust-store"),
-            false => format!("{address} is not an admin port"),
-        })
-    })?;
-    let body: Value = serde_json::from_str(body).unwrap_or_default();
+    let failed = |error: io::Error| match error.kind() {
+        ErrorKind::InvalidData if options.tls.is_none() && Protocol::at(options, address) == Protocol::Tls => {
+            Error::Protocol(format!("{address} wants TLS: give --trust-store"))
+        }
+        ErrorKind::InvalidData => Error::Protocol(format!("{address} is not an admin port")),
+        _ => Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error))),
+    };
+    let mut transfer = Transfer::begin(login, options, address, (method, target), 0, options.connect_timeout)?;
+    transfer.link.deadline = Some(Instant::now() + options.connect_timeout);
+    let (status, mut body) = (transfer.head().map_err(failed)?.status, Vec::new());
+    transfer.take(dial::ANSWER_BYTES_MAX as u64).read_to_end(&mut body).map_err(failed)?;
+    let body: Value = serde_json::from_str(&String::from_utf8_lossy(&body)).unwrap_or_default();
     let why = match body["error"].as_str() {
         _ if (200..300).contains(&status) && !body.is_null() => return Ok(body),
         Some(why) => format!("{address}: {why}"),
@@ -112,34 +116,41 @@ fn exchange(
     Err(if matches!(status, 401 | 403) { Error::Login(why) } else { Error::Protocol(why) })
 }
 
-/// The status and the body. `None` if `response` does not begin with a complete HTTP head.
-fn parse_response(response: &str) -> Option<(u16, &str)> {
-    // No header is used, so a proxy may add invalid ones, and far more than hyper's 100.
-    let mut headers = vec![httparse::EMPTY_HEADER; 1024];
-    let mut head = httparse::Response::new(&mut headers);
-    let mut parser = httparse::ParserConfig::default();
-    match parser.ignore_invalid_headers_in_responses(true).parse_response(&mut head, response.as_bytes()) {
-        Ok(httparse::Status::Complete(head_bytes)) => Some((head.code?, &response[head_bytes..])),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
     use super::*;
+
+    fn answered_with(response: &str) -> Result<Value, Error> {
+        let (listener, response) = (TcpListener::bind("127.0.0.1:0").unwrap(), response.to_owned());
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut socket, _) = listener.accept().unwrap();
+            BufReader::new(&socket).lines().find(|line| line.as_ref().unwrap().is_empty());
+            socket.write_all(response.as_bytes())
+        });
+        request(&Options::new(&address).unwrap(), &address, "GET", "/")
+    }
 
     #[test]
     fn a_response_is_split_into_status_and_body() {
-        assert_eq!(parse_response("HTTP/1.0 200 OK\r\nA: é\r\n\r\n{}\r\n\r\n"), Some((200, "{}\r\n\r\n")));
-        assert_eq!(parse_response("HTTP/1.1 403\r\n\r\n"), Some((403, "")));
-        assert_eq!(parse_response("HTTP/1.1 200 OK\r\nno header\r\nA : b\r\n folded\r\n\r\nx"), Some((200, "x")));
-        assert_eq!(parse_response(&format!("HTTP/1.1 200 OK\r\n{}\r\nx", "A: b\r\n".repeat(500))), Some((200, "x")));
+        for response in [
+            "HTTP/1.0 200 OK\r\nA: é\r\n\r\n7\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nno header\r\nA : b\r\n folded\r\n\r\n7",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n7\r\n0\r\n\r\n",
+            &format!("HTTP/1.1 200 OK\r\n{}\r\n7", "A: b\r\n".repeat(500)),
+        ] {
+            assert_eq!(answered_with(response), Ok(7.into()), "{response:?}");
+        }
+        assert!(matches!(answered_with("HTTP/1.1 403\r\n\r\n"), Err(Error::Login(_))));
     }
 
     #[test]
     fn another_protocol_or_half_a_head_is_no_response() {
         for text in ["", "imok", "\x15\x03\x03\0\x02", "HTTP/1.1 200 OK\r\nA: b\r\n", "HTTP/2 200\r\n\r\n"] {
-            assert_eq!(parse_response(text), None, "{text:?}");
+            assert!(answered_with(text).unwrap_err().to_string().ends_with("is not an admin port"), "{text:?}");
         }
     }
 }

@@ -41,6 +41,12 @@ pub struct Stores {
 }
 
 impl Stores {
+    pub(crate) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.trust_store, &self.trust_store_password_file, &self.key_store, &self.key_store_password_file]
+            .into_iter()
+            .flatten()
+    }
+
     /// Reads the stores, if there are any. Each file is read once, so a pipe may stand for it.
     pub fn open(&mut self) -> Result<(), String> {
         let Some(path) = &self.trust_store else { return Ok(()) };

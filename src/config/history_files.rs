@@ -9,13 +9,15 @@ use ringkeeper_history::{Files, Folder, Stored};
 
 use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_sys::durable::private;
-use ringkeeper_sys::layout::OURS;
+use ringkeeper_sys::layout::{OURS, is_same_directory};
 
 #[derive(Clone, Debug)]
 pub struct HistoryFiles {
     snapshots: PathBuf,
     journal: PathBuf,
     history: PathBuf,
+    /// Of snapshots and of segments.
+    earlier: [PathBuf; 2],
     /// Only the server that has the lock may.
     pub may_write: bool,
 }
@@ -23,15 +25,27 @@ pub struct HistoryFiles {
 impl HistoryFiles {
     /// They are only read.
     pub fn new(data_dir: &Path, data_log_dir: &Path) -> HistoryFiles {
-        let (snapshots, journal) = (data_dir.join(OURS), data_log_dir.join(OURS));
-        HistoryFiles { history: snapshots.join("history"), snapshots, journal, may_write: false }
+        HistoryFiles::in_folders(data_dir.join(OURS), data_log_dir.join(OURS))
     }
 
-    fn folder(&self, folder: Folder) -> &Path {
+    pub fn in_folders(snapshots: PathBuf, journal: PathBuf) -> HistoryFiles {
+        let earlier = [&snapshots, &journal].map(|it| it.join("earlier"));
+        HistoryFiles { earlier, history: snapshots.join("history"), snapshots, journal, may_write: false }
+    }
+
+    /// The folders of the past from before a synchronization, as far as they exist.
+    pub fn earlier_folders(&self) -> Vec<PathBuf> {
+        let count = if is_same_directory(&self.snapshots, &self.journal) { 1 } else { 2 };
+        self.earlier[..count].iter().filter(|it| it.exists()).cloned().collect()
+    }
+
+    pub fn folder(&self, folder: Folder) -> &Path {
         match folder {
             Folder::Snapshots => &self.snapshots,
             Folder::Journal => &self.journal,
             Folder::History => &self.history,
+            Folder::EarlierSnapshots => &self.earlier[0],
+            Folder::EarlierJournal => &self.earlier[1],
         }
     }
 
@@ -57,13 +71,13 @@ impl Files for HistoryFiles {
 
     fn put(&self, name: &str, bytes: &[u8]) -> bool {
         let path = self.history.join(name);
-        self.may_write && self.write(&path, bytes).inspect_err(|_| self.remove(name)).is_ok()
+        self.may_write && self.write(&path, bytes).inspect_err(|_| self.remove(Folder::History, name)).is_ok()
     }
 
-    fn remove(&self, name: &str) {
+    fn remove(&self, folder: Folder, name: &str) {
         if self.may_write {
             // What stays does no harm.
-            let _ = fs::remove_file(self.history.join(name));
+            let _ = fs::remove_file(self.folder(folder).join(name));
         }
     }
 }

@@ -40,20 +40,12 @@ pub fn strict_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// A time with an optional suffix `ms`, `s`, `m`, `h` or `d`; a bare number is in units of `bare_unit_ms`.
-/// ZK: Time.parseTimeInterval. `None` also where the result would not fit 63 bits.
+/// A time, which may be negative; a bare number is in units of `bare_unit_ms`. It takes all that ZooKeeper's
+/// Time.parseTimeInterval does. `None` also where the result would not fit 63 bits.
 pub fn interval_ms(text: &str, bare_unit_ms: i64) -> Option<i64> {
-    let lower = text.to_ascii_lowercase();
-    let (digits, unit_ms) = if let Some(digits) = lower.strip_suffix("ms") {
-        (digits, 1)
-    } else {
-        let units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-        match units.iter().find_map(|(suffix, unit_ms)| lower.strip_suffix(*suffix).map(|digits| (digits, *unit_ms))) {
-            Some(found) => found,
-            None => (lower.as_str(), bare_unit_ms),
-        }
-    };
-    parse_long(digits)?.checked_mul(unit_ms)
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
+    let time = ringkeeper_wire::base::duration::parse(text, bare_unit_ms.try_into().ok())?;
+    i64::try_from(time.as_millis()).ok().map(|ms| sign * ms)
 }
 
 #[cfg(test)]
@@ -109,7 +101,8 @@ mod tests {
             ("1h", Some(3_600_000)),
             ("1d", Some(86_400_000)),
             ("-1", Some(-3_600_000)),
-            ("1w", None),
+            ("1w", Some(604_800_000)),
+            ("1y", None),
             ("h", None),
             ("", None),
             ("9223372036854775807d", None),

@@ -11,6 +11,7 @@
 //!   user.rs      logins, and what ACLs allow    slices.rs   long scans in short machine calls
 //!   assets.rs    the files in assets/           members.rs  requests to the other members
 //!   changes.rs   writes                         session.rs  the session of one write
+//!   query.rs     threads and memory for questions about the past
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, history
 //!   (of the metrics), past (of the znodes), health, manual
@@ -34,6 +35,7 @@ mod locks;
 mod manual;
 mod members;
 mod past;
+mod query;
 mod search;
 mod session;
 mod slices;
@@ -118,6 +120,7 @@ impl ConsoleState {
 
 /// The console's paths. Starts its sampler, so it must be called inside the control thread's runtime.
 pub fn router(control: &Control, effective: Effective) -> Router {
+    control.forgetting.effective.get_or_init(|| effective.clone());
     let console = Arc::new(Console { effective, control: control.clone(), state: ConsoleState::default() });
     if control.config.console.mode == ConsoleMode::Off {
         // For `ringkeeper history`. They answer only the super user then.

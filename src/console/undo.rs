@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use axum::extract::Query;
 use axum::http::StatusCode;
+use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
 use ringkeeper_history::answers::{Past, Znode};
@@ -35,6 +36,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::changes::Editor;
+use super::query::Turn;
 use super::session::write;
 use super::user::{User, check_path};
 use super::{Answer, Console, bad_request, compute, past};
@@ -62,8 +64,9 @@ struct Order {
     fingerprint: String,
 }
 
-async fn show(user: User, Query(wish): Query<Wish>) -> Answer {
-    let (then, plan, steps) = prepare(&user, &wish).await?;
+async fn show(user: User, Query(wish): Query<Wish>) -> Result<Response, Failure> {
+    let turn = Turn::take(&user).await?;
+    let (then, plan, steps) = prepare(&user, &turn, &wish).await?;
     let transactions = requests(&user, &steps)?.len();
     let left_out = |(path, why): (&String, &undo::Reason)| json!({ "path": path, "why": why.text(), "is_gap": why.leaves_a_gap() });
     let answer = compute(move || {
@@ -75,7 +78,7 @@ async fn show(user: User, Query(wish): Query<Wish>) -> Answer {
             "warnings": plan.warnings, "known": then.known,
         })
     });
-    Ok(Json(answer.await))
+    turn.json(answer.await)
 }
 
 fn fingerprint(plan: &Plan) -> String {
@@ -94,19 +97,29 @@ fn difference(it: &Difference) -> Value {
 }
 
 async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
-    let (then, plan, steps) = prepare(&user, &order.wish).await?;
+    let turn = Turn::take(&user).await?;
+    let (then, plan, mut steps) = prepare(&user, &turn, &order.wish).await?;
+    if let Some(why) = then.known.staleness() {
+        return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why} Nothing was changed.")));
+    }
     if fingerprint(&plan) != order.fingerprint {
         let why = "the subtree has changed since the difference was shown; nothing was changed";
         return Err(Failure::new(StatusCode::CONFLICT, why));
     }
     let mut done = 0;
-    for request in requests(&user, &steps)? {
-        send(&user, request).await.map_err(|Failure { status, error }| {
+    while let Some(count) = requests(&user, &steps[done..])?.first().map(|request| request.len()) {
+        let sent = send(&user, &steps[done..][..count]).await;
+        if sent.as_ref().is_err_and(|it| it.status == StatusCode::BAD_REQUEST)
+            && plan.free_room_first(&mut steps[done..])
+        {
+            continue;
+        }
+        sent.map_err(|Failure { status, error }| {
             let certain = error.strip_suffix("; nothing was changed");
-            let unsure = if status == StatusCode::SERVICE_UNAVAILABLE && certain.is_none() { request.len() } else { 0 };
+            let unsure = if status == StatusCode::SERVICE_UNAVAILABLE && certain.is_none() { count } else { 0 };
             Failure::new(status, format!("{}; {}", certain.unwrap_or(&error), progress(&steps, done, unsure)))
         })?;
-        done += request.len();
+        done += count;
     }
     let (path, to, from) = (&order.wish.path, then.zxid, user.address.ip());
     tracing::info!(?path, %to, writes = done, %from, "a visitor of the console has undone changes");
@@ -117,21 +130,22 @@ fn too_large() -> Failure {
     bad_request("this is too large an undo for the console: use `ringkeeper undo`")
 }
 
-async fn prepare(user: &User, Wish { path, to }: &Wish) -> Result<(Past, Plan, Vec<Step>), Failure> {
+async fn prepare(user: &User, turn: &Turn, Wish { path, to }: &Wish) -> Result<(Past, Plan, Vec<Step>), Failure> {
     check_path(path)?;
     if undo::is_system(path) {
         return Err(bad_request(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")));
     }
     let to = Moment::parse(to, clock::now().wall).map_err(bad_request)?;
-    let mut then = past::read(user, path, to, None).await?;
+    let bytes_max = VALUE_BYTES_MAX.min(turn.page_bytes as u64 / 2);
+    let mut then = past::read(turn, path, to, None).await?;
     if then.znodes.len() > ZNODES_MAX
-        || then.znodes.iter().map(|it| it.stat.data_length as u64).sum::<u64>() > VALUE_BYTES_MAX
+        || then.znodes.iter().map(|it| it.stat.data_length as u64).sum::<u64>() > bytes_max
     {
         return Err(too_large());
     }
-    let infos = living(user, path).await?;
+    let infos = living(user, path, bytes_max).await?;
     if infos.is_empty() && !then.znodes.is_empty() {
-        add_missing_parents(user, path, &mut then).await?;
+        add_missing_parents(user, turn, path, &mut then).await?;
     }
     let user = user.clone();
     compute(move || {
@@ -150,14 +164,14 @@ async fn prepare(user: &User, Wish { path, to }: &Wish) -> Result<(Past, Plan, V
 }
 
 /// Empty if the znode does not exist.
-async fn living(user: &User, path: &str) -> Result<Vec<ZnodeInfo>, Failure> {
+async fn living(user: &User, path: &str, bytes_max: u64) -> Result<Vec<ZnodeInfo>, Failure> {
     let top = match user.read(path).await {
         Err(failure) if failure.status == StatusCode::NOT_FOUND => return Ok(Vec::new()),
         top => top?,
     };
     let (mut infos, mut next) = (vec![top], Some(0));
     while let Some(from) = next {
-        if infos.len().max(infos[0].descendants as usize + 1) > ZNODES_MAX || infos[0].bytes_below > VALUE_BYTES_MAX {
+        if infos.len().max(infos[0].descendants as usize + 1) > ZNODES_MAX || infos[0].bytes_below > bytes_max {
             return Err(too_large());
         }
         let top = path.to_owned();
@@ -186,12 +200,12 @@ fn as_seen(user: &User, infos: &[ZnodeInfo]) -> (Vec<Znode>, Vec<String>) {
     (znodes, hidden)
 }
 
-async fn add_missing_parents(user: &User, path: &str, then: &mut Past) -> Result<(), Failure> {
+async fn add_missing_parents(user: &User, turn: &Turn, path: &str, then: &mut Past) -> Result<(), Failure> {
     for parent in upwards(path).skip(1) {
         if !user.read(parent).await.is_err_and(|failure| failure.status == StatusCode::NOT_FOUND) {
             break;
         }
-        let was = past::read(user, parent, Moment::Zxid(then.zxid), Some(0)).await?.znodes;
+        let was = past::read(turn, parent, Moment::Zxid(then.zxid), Some(0)).await?.znodes;
         if was.is_empty() {
             let why = format!("the parent {parent} is gone, and you may not read what it was; create it first");
             return Err(bad_request(why));

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, ErrorKind, Read};
 use std::path::Path;
 
-use ringkeeper_state::snapshot::{Frozen, SnapshotError, StreamReader, stream};
+use ringkeeper_machines::replica::RestoreLimits;
+use ringkeeper_state::snapshot::{Frozen, Provenance, SnapshotError, StreamReader, stream};
 use ringkeeper_state::tree::{SnapshotNode, Tree, TreeRules};
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::Writer;
@@ -28,12 +29,20 @@ pub(super) struct ApacheSnapshot {
     pub digest: Option<(Zxid, i64)>,
     /// The zxid at the end of the file, which ZooKeeper writes since 3.9.
     pub last_zxid: Option<Zxid>,
+    pub provenance: Provenance,
+}
+
+impl ApacheSnapshot {
+    pub fn empty(rules: TreeRules) -> ApacheSnapshot {
+        let (sessions, provenance) = Default::default();
+        ApacheSnapshot { tree: Tree::new(rules), sessions, digest: None, last_zxid: None, provenance }
+    }
 }
 
 /// Reads a snapshot file.
 pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Result<ApacheSnapshot, ConvertError> {
     let source = compression::open(path).map_err(super::io_error(path))?;
-    read_from(source, path, (rules, FIELD_BYTES_MAX), progress)
+    read_from(source, path, (rules, FIELD_BYTES_MAX, None), progress)
 }
 
 /// Reads the tree of a snapshot that is not compressed, and the last zxid that the snapshot names ([`Zxid::ZERO`]:
@@ -44,12 +53,21 @@ pub fn read_backup(
     field_bytes_max: usize,
     say: &mut dyn FnMut(&str),
 ) -> Result<(Tree, Zxid), ConvertError> {
-    let read = read_from(source, Path::new("the snapshot"), (rules, field_bytes_max), &mut Progress::new(say))?;
+    read_backup_within(source, (rules, field_bytes_max, None), say)
+}
+
+/// As [`read_backup`]. With limits it stops as soon as the tree exceeds them.
+pub fn read_backup_within(
+    source: impl Read,
+    rules: Rules,
+    say: &mut dyn FnMut(&str),
+) -> Result<(Tree, Zxid), ConvertError> {
+    let read = read_from(source, Path::new("the snapshot"), rules, &mut Progress::new(say))?;
     Ok((read.tree, read.last_zxid.or(read.digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO)))
 }
 
-/// The rules of the tree, and the bytes of the longest field.
-type Rules = (TreeRules, usize);
+/// The rules of the tree, the bytes of the longest field, and the limits of a running server.
+type Rules = (TreeRules, usize, Option<RestoreLimits>);
 
 pub(super) fn read_from(
     source: impl Read,
@@ -94,8 +112,15 @@ fn read_all<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progress
     input.seal()?;
     let (digest, last_zxid) = read_trailers(input)?;
     // The zxid and the time are not used: the importer sets them in the new snapshot.
+    let provenance = state.provenance();
     let loaded = state.into_loaded(Zxid::ZERO, WallMs(0)).map_err(fault)?;
-    Ok(ApacheSnapshot { tree: loaded.tree, sessions: loaded.sessions.into_iter().collect(), digest, last_zxid })
+    Ok(ApacheSnapshot {
+        tree: loaded.tree,
+        sessions: loaded.sessions.into_iter().collect(),
+        digest,
+        last_zxid,
+        provenance,
+    })
 }
 
 /// Reads everything between the header and the first seal.
@@ -119,6 +144,7 @@ fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progre
             }
             Err(error) => return Err(fault(error)),
         };
+        rules.2.map_or(Ok(()), |it| it.check_memory(state.weight(it.indexes))).map_err(ReadError::Bad)?;
         let used = end.unwrap_or(bytes.len());
         input.adler.write(&bytes[..used]);
         input.source.consume(used);
@@ -378,7 +404,7 @@ mod tests {
 
     fn read_bytes(bytes: &[u8]) -> Result<ApacheSnapshot, ReadError> {
         let mut input = Input { source: BufReader::new(bytes), adler: Adler32::new(), offset: 0 };
-        read_all(&mut input, (TreeRules::default(), FIELD_BYTES_MAX), &mut Progress::new(&mut |_| {}))
+        read_all(&mut input, (TreeRules::default(), FIELD_BYTES_MAX, None), &mut Progress::new(&mut |_| {}))
     }
 
     /// The checksum of a file that Apache 3.8.0 has accepted (spec: disk formats 9).

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{SessionId, Zxid};
 use simd_adler32::Adler32;
@@ -19,16 +20,23 @@ pub struct Backup {
     pub zxid: Zxid,
     /// The digest that the server's tree had at `zxid`, if the file has one.
     pub digest: Option<i64>,
+    pub provenance: Provenance,
 }
 
 /// Builds the tree, and checks every checksum. `name` is for errors.
 pub fn load(source: impl Read, name: &Path) -> Result<Backup, ConvertError> {
     let source = compression::unpacked(source).map_err(io_error(name))?;
-    let read = read_from(source, name, (tree_rules(), FIELD_BYTES_MAX), &mut Progress::new(&mut |_| {}))?;
+    let read = read_from(source, name, (tree_rules(), FIELD_BYTES_MAX, None), &mut Progress::new(&mut |_| {}))?;
     // Apache writes zeros if it has had no transaction since its start.
     let digest = read.digest.filter(|digest| *digest != (Zxid::ZERO, 0));
     let zxid = read.last_zxid.or(digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO);
-    Ok(Backup { tree: read.tree, sessions: read.sessions, zxid, digest: digest.map(|(_, digest)| digest) })
+    Ok(Backup {
+        tree: read.tree,
+        sessions: read.sessions,
+        zxid,
+        digest: digest.map(|(_, digest)| digest),
+        provenance: read.provenance,
+    })
 }
 
 /// Reads an answer of the command `snapshot` to its end, in little memory, and checks the last checksum, which covers

@@ -130,8 +130,7 @@ fn read(
         None => {
             refuse_empty_tree(apache_dir, &snapshots, &logs, options, &notes)?;
             notes.push("no snapshot is read: the logs are replayed on an empty tree".to_owned());
-            let tree = Tree::new(options.rules);
-            (Zxid::ZERO, log_dir, ApacheSnapshot { tree, sessions: Default::default(), digest: None, last_zxid: None })
+            (Zxid::ZERO, log_dir, ApacheSnapshot::empty(options.rules))
         }
     };
     let mut state = Replay::new(snapshot_zxid, snapshot, options.ignore_digest);

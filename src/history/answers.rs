@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Acl, SessionId, Stat, WallMs, Zxid};
 use serde::{Deserialize, Serialize};
 
-use crate::json;
+use crate::{Gap, json};
 
 /// One change of one znode. A multi makes several with the same zxid.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -46,6 +46,58 @@ pub struct Known {
     pub from: Option<(Zxid, WallMs)>,
     /// Whole sentences about what is not known: a damaged segment, a clock that jumped, a forgotten path.
     pub caveats: Vec<String>,
+    /// Transactions that this member lacks, and that bear on the answer. Another member may have them.
+    #[serde(default)]
+    pub gaps: Vec<Stretch>,
+}
+
+/// The transactions after one zxid, up to another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Stretch {
+    #[serde(with = "json::zxid")]
+    pub after: Zxid,
+    #[serde(with = "json::zxid")]
+    pub through: Zxid,
+}
+
+impl Stretch {
+    pub fn contains(self, zxid: Zxid) -> bool {
+        self.after < zxid && zxid <= self.through
+    }
+
+    /// What is in both lists.
+    pub fn common(one: &[Stretch], other: &[Stretch]) -> Vec<Stretch> {
+        let both =
+            |a: &Stretch, b: &Stretch| Stretch { after: a.after.max(b.after), through: a.through.min(b.through) };
+        one.iter().flat_map(|a| other.iter().map(|b| both(a, b))).filter(|it| it.after < it.through).collect()
+    }
+}
+
+impl From<&Gap> for Stretch {
+    fn from(gap: &Gap) -> Stretch {
+        Stretch { after: gap.after, through: gap.through }
+    }
+}
+
+/// A new value or ACL, or deletions that belong together.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Accident {
+    pub last: Change,
+    #[serde(with = "json::zxid")]
+    pub first: Zxid,
+    /// The znode that has all of its changes at or below it.
+    pub top: String,
+    pub changes: usize,
+    /// What other sessions have deleted in the seconds before.
+    pub deleted_before: usize,
+    /// A gap lies just before it, so it may have begun earlier.
+    pub is_cut: bool,
+}
+
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct LastAccident {
+    pub accident: Option<Accident>,
+    pub known: Known,
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
@@ -86,4 +138,31 @@ pub struct Past {
     /// The paths that ACLs hide from the asker or that are forgotten, each with all below it.
     pub hidden: Vec<String>,
     pub known: Known,
+}
+
+/// How the caveat begins that says that a member may lack the newest changes.
+pub const STALE: &str = "This member";
+
+impl Known {
+    pub fn staleness(&self) -> Option<&String> {
+        self.caveats.iter().find(|caveat| caveat.starts_with(STALE))
+    }
+}
+
+impl AsMut<Known> for Changes {
+    fn as_mut(&mut self) -> &mut Known {
+        &mut self.known
+    }
+}
+
+impl AsMut<Known> for Past {
+    fn as_mut(&mut self) -> &mut Known {
+        &mut self.known
+    }
+}
+
+impl AsMut<Known> for LastAccident {
+    fn as_mut(&mut self) -> &mut Known {
+        &mut self.known
+    }
 }

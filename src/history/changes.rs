@@ -1,19 +1,22 @@
 //! The changes of a path, a subtree or a session, newest first.
 
+use std::collections::BTreeSet;
+
+use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::writers::{FILE_PREFIX, Writers};
 use ringkeeper_wire::base::{SessionId, Zxid, path};
-use ringkeeper_wire::codec::txn::Entry;
+use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
 
 use crate::Source;
 use crate::answers::{Change, Changes, Known, User, Writer};
 use crate::bounds::is_within;
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
-use crate::index::Key;
+use crate::index::{Block, Key};
 use crate::moment::{Moment, utc};
 use crate::sight::{Asker, Sight};
 use crate::timeline::{JUMP_MS, Piece, Timeline};
-use crate::writes::each_write;
+use crate::writes::{UnlistedEnds, each_write};
 
 /// The most changes in one answer, also of one transaction.
 pub const LIMIT_MAX: usize = 10_000;
@@ -39,11 +42,24 @@ pub struct Query {
 
 impl Query {
     fn keys(&self) -> Option<Vec<Key>> {
-        match (self.is_subtree, self.session) {
-            (false, _) => Some(vec![Key::path(&self.path)]),
-            (true, Some(session)) => Some(vec![Key::session(session)]),
-            (true, None) => Key::subtree(&self.path),
-        }
+        let keys = match (self.is_subtree, self.session) {
+            (false, _) => vec![Key::path(&self.path)],
+            (true, Some(session)) => vec![Key::session(session)],
+            (true, None) => Key::subtree(&self.path)?,
+        };
+        Some([keys, vec![Key::UNLISTED_CLOSES]].concat())
+    }
+
+    pub fn is_of_session(&self, header: &TxnHeader) -> bool {
+        self.session.is_none_or(|session| session == header.session)
+    }
+
+    /// Adds the changes of a transaction whose paths are asked for.
+    pub fn select(&self, Entry { header, txn, .. }: &Entry<'_>, changes: &mut Vec<Change>) {
+        each_write(txn, &mut |write| {
+            let is_asked = if self.is_subtree { is_within(write.path, &self.path) } else { write.path == self.path };
+            changes.extend(is_asked.then(|| write.change(header)));
+        });
     }
 }
 
@@ -56,29 +72,28 @@ struct Listing<'a> {
     through: Zxid,
     gaps: Vec<Gap>,
     caveats: Vec<String>,
+    /// The caveat of one session that has ended without a list.
+    unlisted: Option<String>,
 }
 
 impl Listing<'_> {
-    fn add(&self, Entry { header, txn, .. }: &Entry<'_>, changes: &mut Vec<Change>) {
-        let (query, zxid) = (self.query, header.zxid);
-        if zxid <= self.after || zxid > self.through || query.session.is_some_and(|session| session != header.session) {
-            return;
-        }
-        each_write(txn, &mut |write| {
-            let is_asked = if query.is_subtree { is_within(write.path, &query.path) } else { write.path == query.path };
-            if is_asked && !self.timeline.source.bounds.forgets(write.path) {
-                let (op, path, bytes) = (write.op().to_owned(), write.path.to_owned(), write.bytes());
-                changes.push(Change {
-                    zxid,
-                    time: header.time,
-                    op,
-                    path,
-                    session: header.session,
-                    bytes,
-                    writer: None,
-                });
+    fn read(&mut self, segment: SegmentId, block: &Block, changes: &mut Vec<Change>) -> Result<(), Error> {
+        let (timeline, mut ends) = (self.timeline, UnlistedEnds::default());
+        timeline.read(segment, block, &mut |entry @ Entry { header, .. }| {
+            let is_unlisted = ends.check(entry);
+            if self.after < header.zxid && header.zxid <= self.through && self.query.is_of_session(header) {
+                self.query.select(entry, changes);
+                let has_deleted = || {
+                    timeline
+                        .digest_before(header.zxid)
+                        .zip(entry.digest)
+                        .is_some_and(|(before, after)| before != after.tree)
+                };
+                if self.unlisted.is_none() && is_unlisted.unwrap_or_else(has_deleted) {
+                    self.unlisted = Some(UnlistedEnds::caveat(header));
+                }
             }
-        });
+        })
     }
 
     /// Adds about `limit` changes to `page`. It ends at a gap, since ACLs cannot be followed across one. False if
@@ -89,9 +104,7 @@ impl Listing<'_> {
             for piece in timeline.pieces(at, self.after, self.through, keys.as_deref())?.into_iter().rev() {
                 let mut found = Vec::new();
                 let read = match piece {
-                    Piece::Block(segment, block) => {
-                        timeline.read(segment, block, &mut |entry| self.add(entry, &mut found))
-                    }
+                    Piece::Block(segment, block) => self.read(segment, block, &mut found),
                     Piece::Gap(gap) => Err(Error::Damaged(gap)),
                 };
                 match read {
@@ -105,9 +118,10 @@ impl Listing<'_> {
                     Err(Error::Damaged(_)) => {}
                     read => read?,
                 }
+                found.retain(|change| !timeline.source.bounds.forgets(&change.path));
                 found.reverse();
                 for all in found.chunk_by(|a, b| a.zxid == b.zxid) {
-                    if page.len() >= limit || bytes > PATH_BYTES_MAX {
+                    if page.len() >= limit || bytes > PATH_BYTES_MAX.min(timeline.source.answer_bytes_max / ROUNDS) {
                         return Ok(true);
                     }
                     if all.len() > LIMIT_MAX {
@@ -186,10 +200,19 @@ impl Source<'_> {
         };
         let through = query.before.map_or(until, |before| Zxid(before.0.saturating_sub(1)).min(until));
         let after = since.map_or(from.0, |since| since.max(from.0));
-        let mut listing = Listing { timeline: &timeline, query, after, through, gaps: Vec::new(), caveats: Vec::new() };
+        let mut listing = Listing {
+            timeline: &timeline,
+            query,
+            after,
+            through,
+            gaps: Vec::new(),
+            caveats: Vec::new(),
+            unlisted: None,
+        };
         let (mut changes, has_more) = listing.list(asker)?;
         caveats.extend(listing.gaps.iter().map(|gap| format!("The {gap}.")));
         caveats.append(&mut listing.caveats);
+        caveats.extend(listing.unlisted);
         if !has_more && since.is_none() && (why != Start::Created || query.since.is_some()) {
             caveats.push(format!("Nothing is known before {} (zxid {}): {why}.", utc(from.1), from.0));
         }
@@ -206,7 +229,12 @@ impl Source<'_> {
         }
         self.name_writers(&mut changes);
         let next = has_more.then(|| listing.through.next());
-        Ok(Changes { changes, has_more, next, known: Known { from: Some(from), caveats } })
+        Ok(Changes {
+            changes,
+            has_more,
+            next,
+            known: Known { from: Some(from), caveats, gaps: listing.gaps.iter().map(Into::into).collect() },
+        })
     }
 
     /// Notes on writers reach the disk a moment after their transactions, so a caller may try again for the newest.
@@ -214,9 +242,12 @@ impl Source<'_> {
         let mut names = self.files.names(Folder::History).unwrap_or_default();
         names.retain(|name| name.starts_with(FILE_PREFIX) && !changes.is_empty());
         names.sort_unstable();
-        let mut writers = Writers::default();
+        let (mut writers, sessions) = (Writers::default(), BTreeSet::from_iter(changes.iter().map(|it| it.session)));
         // A file that is gone or damaged leaves writers unknown.
-        names.iter().filter_map(|name| self.files.whole(name).ok()).for_each(|file| _ = writers.add(&file));
+        names
+            .iter()
+            .filter_map(|name| self.files.whole(name).ok())
+            .for_each(|file| _ = writers.add_some(&file, |it| sessions.contains(&it)));
         writers.add(self.newest_writers);
         for change in changes {
             change.writer = writers.of(change.session, change.zxid).map(|writer| {

@@ -31,7 +31,7 @@ pub fn part_of(files: &dyn Files, durable: Reach, committed: Option<Zxid>) -> Op
     Some(Reach { through: durable.through.min(committed), ..durable })
 }
 
-fn read(files: &dyn Files, journal: u64) -> Option<Zxid> {
+pub(crate) fn read(files: &dyn Files, journal: u64) -> Option<Zxid> {
     let bytes = files.whole(NAME).ok()?;
     let zxid = Zxid(i64::from_le_bytes(*bytes.get(16..)?.first_chunk()?));
     (bytes == encode(journal, zxid)).then_some(zxid)

@@ -49,7 +49,8 @@ pub enum Start {
 pub struct Gap {
     pub after: Zxid,
     pub through: Zxid,
-    pub file: String,
+    /// The damaged file. `None`: this member got a state from its leader in their place.
+    pub file: Option<String>,
 }
 
 impl Error {
@@ -88,10 +89,11 @@ impl fmt::Display for Start {
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Gap { after, through, file } = self;
-        write!(
-            f,
-            "changes after zxid {after} up to {through} are not known: the journal is damaged or missing at {file}"
-        )
+        write!(f, "changes after zxid {after} up to {through} are not known: ")?;
+        match file {
+            Some(file) => write!(f, "the journal is damaged or missing at {file}"),
+            None => f.write_str("this member skipped them when it caught up with its leader"),
+        }
     }
 }
 
@@ -126,7 +128,7 @@ impl fmt::Display for Error {
             }
             Error::TooLarge { bytes_max } => write!(
                 f,
-                "that subtree had more than {} MiB: ask for its parts, or read the data directory itself",
+                "that subtree had more than the {} MiB of one answer: read it with `ringkeeper shell --at` or `ringkeeper undo`",
                 bytes_max >> 20
             ),
             Error::Stopped => f.write_str("the history was not read in time. What was indexed is kept, so ask again"),

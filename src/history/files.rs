@@ -16,6 +16,9 @@ pub enum Folder {
     Journal,
     /// Indexes, the note of what is committed, and who wrote what. A server starts without any of them.
     History,
+    /// Snapshots and segments from before a synchronization: see [`earlier`](crate::earlier).
+    EarlierSnapshots,
+    EarlierJournal,
 }
 
 pub trait Files {
@@ -24,22 +27,21 @@ pub trait Files {
     fn open(&self, folder: Folder, name: &str) -> io::Result<Box<dyn Stored + '_>>;
     /// Writes a file of [`Folder::History`], or nothing. It need not be durable or whole: each has a checksum.
     fn put(&self, name: &str, bytes: &[u8]) -> bool;
-    /// Deletes a file of [`Folder::History`], if it can.
-    fn remove(&self, name: &str);
+    /// Deletes a file that no start needs, if it can.
+    fn remove(&self, folder: Folder, name: &str);
 }
 
 impl dyn Files + '_ {
     /// Oldest first.
-    pub(crate) fn snapshots(&self) -> io::Result<Vec<Zxid>> {
-        let mut found =
-            Vec::from_iter(self.names(Folder::Snapshots)?.iter().filter_map(|it| snapshot::zxid_of_file_name(it)));
+    pub(crate) fn snapshots(&self, folder: Folder) -> io::Result<Vec<Zxid>> {
+        let mut found = Vec::from_iter(self.names(folder)?.iter().filter_map(|it| snapshot::zxid_of_file_name(it)));
         found.sort_unstable();
         Ok(found)
     }
 
     /// Newest first, with the number before each: a listing may miss a file that is being packed.
-    pub(crate) fn segments(&self) -> io::Result<Vec<SegmentId>> {
-        let names = self.names(Folder::Journal)?;
+    pub(crate) fn segments(&self, folder: Folder) -> io::Result<Vec<SegmentId>> {
+        let names = self.names(folder)?;
         let listed = names.iter().filter_map(|name| SegmentId::from_file_name(name));
         let mut found = Vec::from_iter(listed.flat_map(|id| [id, SegmentId(id.0.saturating_sub(1))]));
         found.sort_unstable_by(|a, b| b.cmp(a));
@@ -47,14 +49,24 @@ impl dyn Files + '_ {
         Ok(found)
     }
 
+    pub(crate) fn open_segment(&self, id: SegmentId) -> io::Result<Box<dyn Stored + '_>> {
+        let name = id.file_name();
+        self.open(Folder::Journal, &name).or_else(|error| self.open(Folder::EarlierJournal, &name).or(Err(error)))
+    }
+
+    pub(crate) fn open_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Stored + '_>> {
+        let name = snapshot::file_name(zxid);
+        self.open(Folder::Snapshots, &name).or_else(|error| self.open(Folder::EarlierSnapshots, &name).or(Err(error)))
+    }
+
     /// Opens the file for each read: once a segment is packed, its former file becomes another segment.
     pub(crate) fn read_segment(&self, id: SegmentId, offset: u64, length: usize, into: &mut Vec<u8>) -> io::Result<()> {
-        packed::read(id, &*self.open(Folder::Journal, &id.file_name())?, offset, length, into)
+        packed::read(id, &*self.open_segment(id)?, offset, length, into)
     }
 
     /// Reading fails once `is_over` says so.
     pub(crate) fn snapshot<'a>(&'a self, zxid: Zxid, is_over: &'a dyn Fn() -> bool) -> io::Result<impl Read + 'a> {
-        let file = self.open(Folder::Snapshots, &snapshot::file_name(zxid))?;
+        let file = self.open_snapshot(zxid)?;
         Ok(Stream { file, offset: 0, buffer: Vec::new(), is_over })
     }
 
@@ -70,11 +82,14 @@ impl dyn Files + '_ {
 
     /// The history that a start would take, as far as it can be read. `None`: there is none.
     pub fn reach(&self) -> Result<Option<Reach>, Error> {
-        let newest =
-            self.snapshots()?.into_iter().filter_map(|zxid| self.snapshot_head(zxid)).max_by_key(|it| it.floor);
+        let newest = self
+            .snapshots(Folder::Snapshots)?
+            .into_iter()
+            .filter_map(|zxid| self.snapshot_head(zxid))
+            .max_by_key(|it| it.floor);
         let (floor, mut through) = newest.map_or((SegmentId(0), Zxid::ZERO), |head| (head.floor, head.zxid));
         let mut journal = newest.map(|head| head.journal);
-        for id in self.segments()?.into_iter().take_while(|id| *id >= floor) {
+        for id in self.segments(Folder::Journal)?.into_iter().take_while(|id| *id >= floor) {
             let mut front = Vec::new();
             let own =
                 self.read_segment(id, 0, limits::BLOCK_BYTES, &mut front).ok().and_then(|()| identity_in(id, &front));

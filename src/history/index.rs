@@ -18,10 +18,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use crate::Source;
 use crate::error::{Error, Gap};
 use crate::files::{Files, Folder};
-use crate::writes::each_write;
+use crate::writes::{UnlistedEnds, each_write};
 
 pub(crate) const PREFIX: &str = "index.";
-const MAGIC: [u8; 8] = *b"rkindx\0\x01";
+const MAGIC: [u8; 8] = *b"rkindx\0\x02";
 
 /// A block ends when it has so many bytes of records, or eight times as many with their padding.
 pub const BLOCK_BYTES: usize = 128 << 10;
@@ -42,6 +42,8 @@ impl Key {
     pub const ACLS: Key = Key(0x5e7a_c1a1);
     /// Any closeSession: it need not list what it deletes.
     pub const CLOSES: Key = Key(0xc105_e5e5);
+    /// A closeSession that may not.
+    pub const UNLISTED_CLOSES: Key = Key(0x0471_57ed);
 
     fn of(kind: u32, bytes: &[u8]) -> Key {
         // A CRC spreads similar names badly over its high bits.
@@ -197,7 +199,7 @@ impl Index {
         while !next.map_or(builder.head.last.get() >= source.through.0, |next| builder.head.leads_to(&next)) {
             let Some((at, found)) = find_batch(source, &builder.head, offset)? else { break };
             builder.close();
-            let (after, file) = (Zxid(builder.head.last.get()), segment.file_name());
+            let (after, file) = (Zxid(builder.head.last.get()), Some(segment.file_name()));
             // If no batch is missing, the file was only being packed.
             if !builder.head.leads_to(&found) && after < found.after {
                 builder.gaps.push(Gap { after, through: found.after, file });
@@ -259,7 +261,7 @@ impl Index {
             let length = (bucket.end.get() as usize).checked_sub(start)?;
             file.read_at((entries_at(&self.head) + 4 * start) as u64, 4 * length, &mut bytes).ok()?;
             if crc32c::crc32c(&bytes) != bucket.crc.get() {
-                files.remove(&name);
+                files.remove(Folder::History, &name);
                 return None;
             }
             for entry in bytes.as_chunks().0.iter().map(|entry| u32::from_le_bytes(*entry)) {
@@ -317,6 +319,7 @@ struct Builder {
     /// Neighbours often have the same parent and session, whose keys the block has then.
     parent: String,
     session: Option<SessionId>,
+    ends: UnlistedEnds,
 }
 
 impl Builder {
@@ -333,8 +336,8 @@ impl Builder {
             blocks: 0.into(),
             buckets: 0.into(),
         };
-        let (gaps, blocks, entries, keys, parent) = Default::default();
-        Builder { head, gaps, blocks, entries, open: None, bytes: 0, keys, parent, session: None }
+        let (gaps, blocks, entries, keys, parent, ends) = Default::default();
+        Builder { head, gaps, blocks, entries, open: None, bytes: 0, keys, parent, session: None, ends }
     }
 
     /// Adds the batches from `offset` on, and returns where they end.
@@ -362,7 +365,7 @@ impl Builder {
     }
 
     /// `offset`: that of the record's batch.
-    fn add(&mut self, Entry { header, txn, .. }: &Entry<'_>, bytes: usize, offset: u64) {
+    fn add(&mut self, entry @ Entry { header, txn, .. }: &Entry<'_>, bytes: usize, offset: u64) {
         let (zxid, time) = (I64::new(header.zxid.0), I64::new(header.time.0));
         let new = Block { offset: offset.into(), first: zxid, last: zxid, earliest: time, latest: time };
         let block = self.open.get_or_insert(new);
@@ -370,6 +373,9 @@ impl Builder {
         self.bytes += bytes;
         if self.session.replace(header.session) != Some(header.session) {
             self.keys.push(Key::session(header.session));
+        }
+        if self.ends.check(entry) != Some(false) {
+            self.keys.push(Key::UNLISTED_CLOSES);
         }
         if matches!(txn, Txn::CloseSession { .. }) {
             self.keys.push(Key::CLOSES);

@@ -4,23 +4,28 @@
 //!   changes.rs, past.rs   the two questions      timeline.rs   which transactions are there, and when
 //!   sight.rs              what ACLs hide         index.rs      which blocks of a segment concern a path
 //!   replay.rs, base.rs    a subtree at a zxid    upkeep.rs     what the purge spares
+//!   accident.rs           what an undo is for    earlier.rs    the past from before a synchronization
+//!   records.rs            long answers
 //! ```
 //!
 //! Does not know: where files are, or what is committed. A [`Source`] says both.
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod accident;
 pub mod answers;
 mod base;
 mod bounds;
 mod changes;
 pub mod committed;
+pub mod earlier;
 mod error;
 mod files;
 mod index;
 pub mod json;
 pub mod moment;
 mod past;
+pub mod records;
 mod replay;
 mod sight;
 #[cfg(test)]
@@ -39,6 +44,7 @@ use ringkeeper_state::journal::{Reach, SegmentId};
 use ringkeeper_wire::base::{WallMs, Zxid};
 pub use sight::{Asker, Present};
 use timeline::Timeline;
+pub use writes::{UnlistedEnds, writes_any};
 
 /// One server's history, for one question.
 #[derive(Clone, Copy)]
@@ -52,7 +58,7 @@ pub struct Source<'a> {
     now: WallMs,
     /// Asked often. When it says yes, the query ends.
     pub is_over: &'a dyn Fn() -> bool,
-    /// A larger [`answers::Past`] is refused.
+    /// A larger [`answers::Past`] is refused, or is read in pages of this size.
     pub answer_bytes_max: usize,
     /// For new indexes. Tests make them finer.
     pub block_bytes: usize,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::base::{WallMs, Zxid, duration};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -14,15 +14,6 @@ pub enum Moment {
 }
 
 const FORMS: &str = "write a time like 2026-03-01T03:00:00Z or '2h ago', a zxid like 0x1a2b, or 'before 0x1a2b'";
-
-const UNITS: [(&[&str], i64); 6] = [
-    (&["ms"], 1),
-    (&["s", "sec", "secs", "second", "seconds"], 1000),
-    (&["m", "min", "mins", "minute", "minutes"], 60_000),
-    (&["h", "hour", "hours"], 3_600_000),
-    (&["d", "day", "days"], 86_400_000),
-    (&["w", "week", "weeks"], 604_800_000),
-];
 
 impl Moment {
     /// Reads RFC 3339, what `date` prints, `2h ago`, `1h 30m ago`, `now`, a zxid with `0x`, `before ZXID`, or milliseconds since 1970.
@@ -75,18 +66,8 @@ fn zxid(text: &str) -> Option<i64> {
     i64::from_str_radix(digits, 16).ok()
 }
 
-/// One or more whole numbers, each with a unit.
 fn milliseconds(text: &str) -> Option<i64> {
-    let (mut rest, mut sum) = (text.trim(), None);
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
-        let after = after.trim_start();
-        let (unit, after) = after.split_at(after.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(after.len()));
-        let (_, factor) = UNITS.iter().find(|(names, _)| names.contains(&unit))?;
-        sum = Some(number.parse::<i64>().ok()?.checked_mul(*factor)?.checked_add(sum.unwrap_or(0))?);
-        rest = after.trim_start();
-    }
-    sum
+    duration::parse(text, None)?.as_millis().try_into().ok()
 }
 
 /// `mon dec 28 11:09:09 utc 2026`, as `date` and `zkCli.sh stat` print it, in a form that [`date`] reads.
@@ -182,6 +163,7 @@ mod tests {
             ("1h30m ago", 5_400_000),
             ("1 day 5 min ago", 86_700_000),
             ("500ms ago", 500),
+            ("1.5h ago", 5_400_000),
             ("0s ago", 0),
             ("99999 weeks ago", NOW),
         ] {
@@ -197,7 +179,7 @@ mod tests {
 
     #[test]
     fn anything_else_is_refused_with_advice() {
-        let wrong = "|ago|h ago|2 ago|-2h ago|1.5h ago|2 months ago|9223372036854775807h ago|0x|0x-1|0xffffffffffffffff|\
+        let wrong = "|ago|h ago|2 ago|-2h ago|1,5h ago|2 months ago|9223372036854775807h ago|0x|0x-1|0xffffffffffffffff|\
                      before 0x0|before|1a2b|-1|99999999999999999999|03:00|2026-03-01|2026-02-30T03:00:00Z|2026-03-01 03:00 CET";
         for text in wrong.split('|') {
             assert!(parse(text).is_err_and(|why| why.ends_with(FORMS)), "{text}");

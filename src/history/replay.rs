@@ -1,4 +1,6 @@
-//! One subtree, brought from a snapshot to a later zxid. It takes the memory of that subtree, not of the tree.
+//! One subtree, brought from a snapshot to a later zxid. It takes the memory of that subtree, or of one page of it.
+//!
+//! A page is a range of paths. Its end is lowered whenever the page gets too large, and each page is a replay of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,11 +19,16 @@ use crate::writes::{Write, each_write};
 /// What a znode costs in an answer, beside its path, value and ACL.
 const ZNODE_BYTES: usize = 400;
 
+/// A page cannot be less than one znode with the names of its ephemeral children. That may exceed the bound by so much.
+const LONE_ZNODE_BYTES: usize = 16 << 20;
+
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub top: &'a str,
     pub depth: u32,
     pub bytes_max: usize,
+    /// The first path of the page. `None`: all is one answer.
+    pub from: Option<&'a str>,
 }
 
 impl Scope<'_> {
@@ -33,11 +40,6 @@ impl Scope<'_> {
 
     pub fn has(&self, path: &str) -> bool {
         self.depth_of(path).is_some_and(|depth| depth <= self.depth.into())
-    }
-
-    /// Also the children of the deepest znodes, which count in their parents' stats.
-    fn touches(&self, path: &str) -> bool {
-        self.depth_of(path).is_some_and(|depth| depth <= u64::from(self.depth) + 1)
     }
 }
 
@@ -65,18 +67,55 @@ struct Subtree {
     owners: BTreeMap<String, i64>,
     owned: BTreeSet<(i64, String)>,
     bytes: usize,
+    /// The first path of the next page.
+    end: Option<String>,
 }
 
 impl Subtree {
     /// Once it is, nothing is added or taken any more.
     fn is_too_large(&self, scope: Scope<'_>) -> bool {
-        self.bytes > scope.bytes_max
+        self.bytes > scope.bytes_max.saturating_add(scope.from.map_or(0, |_| scope.bytes_max.max(LONE_ZNODE_BYTES)))
+    }
+
+    fn holds(&self, scope: Scope<'_>, path: &str) -> bool {
+        Some(path) >= scope.from && self.end.as_deref().is_none_or(|end| path < end) && scope.has(path)
+    }
+
+    fn held_parent<'p>(&self, scope: Scope<'_>, path: &'p str) -> Option<&'p str> {
+        path::parent(path).filter(|parent| self.holds(scope, parent))
+    }
+
+    /// Also the children of the znodes that are held, which count in their parents' stats.
+    fn follows(&self, scope: Scope<'_>, path: &str) -> bool {
+        (self.holds(scope, path) || self.held_parent(scope, path).is_some()) && !self.is_too_large(scope)
+    }
+
+    /// Leaves the last znodes to the next page.
+    fn shrink(&mut self, scope: Scope<'_>) {
+        while scope.from.is_some() && self.bytes > scope.bytes_max && self.nodes.len() > 1 {
+            let (path, Node { value, acl, .. }) = self.nodes.pop_last().expect("there are two");
+            self.bytes -= acl.map_or(ZNODE_BYTES / 4, |acl| weight(&path, value.as_deref(), &acl));
+            while let Some(child) =
+                self.owners.range(format!("{path}/")..format!("{path}0")).next().map(|it| it.0.clone())
+            {
+                self.disown(&child);
+            }
+            if self.held_parent(scope, &path).is_none() {
+                self.disown(&path);
+            }
+            self.end = Some(path);
+        }
+    }
+
+    fn disown(&mut self, path: &str) {
+        if let Some((path, owner)) = self.owners.remove_entry(path) {
+            self.bytes -= 2 * path.len() + ZNODE_BYTES / 4;
+            self.owned.remove(&(owner, path));
+        }
     }
 
     fn insert(&mut self, scope: Scope<'_>, path: &str, meta: Meta, value: Option<&[u8]>, acl: AclList) {
-        if path != scope.top
-            && let Some(parent) = path::parent(path)
-        {
+        if let Some(parent) = self.held_parent(scope, path) {
             match self.nodes.get_mut(parent) {
                 Some(parent) => parent.children += 1,
                 None => {
@@ -90,28 +129,27 @@ impl Subtree {
             self.owners.insert(path.to_owned(), meta.owner);
             self.owned.insert((meta.owner, path.to_owned()));
         }
-        if scope.has(path) {
+        if self.holds(scope, path) {
             self.bytes += weight(path, value, &acl);
             let node = self.nodes.entry(path.to_owned()).or_default();
+            self.bytes -= if node.acl.is_none() && node.children > 0 { ZNODE_BYTES / 4 } else { 0 };
             (node.meta, node.value, node.acl, node.pzxid) =
                 (meta, value.map(Bytes::copy_from_slice), Some(acl), meta.czxid);
         }
     }
 
     fn load(&mut self, scope: Scope<'_>, SnapshotNode { znode, pzxid, cversion }: SnapshotNode<'_>, acl: &AclList) {
-        if scope.touches(znode.path()) && !self.is_too_large(scope) {
+        if self.follows(scope, znode.path()) {
             self.insert(scope, znode.path(), znode.meta(), znode.data(), acl.clone());
             if let Some(node) = self.nodes.get_mut(znode.path()) {
                 (node.pzxid, node.cversion) = (pzxid, cversion);
             }
+            self.shrink(scope);
         }
     }
 
     fn remove(&mut self, path: &str, zxid: Zxid) {
-        if let Some((path, owner)) = self.owners.remove_entry(path) {
-            self.bytes -= 2 * path.len() + ZNODE_BYTES / 4;
-            self.owned.remove(&(owner, path));
-        }
+        self.disown(path);
         if let Some(Node { value, acl: Some(acl), .. }) = self.nodes.remove(path) {
             self.bytes -= weight(path, value.as_deref(), &acl);
         }
@@ -132,8 +170,9 @@ impl Subtree {
             return;
         }
         each_write(txn, &mut |write| {
-            if scope.touches(write.path) && !self.is_too_large(scope) {
+            if self.follows(scope, write.path) {
                 self.write(scope, header, &write);
+                self.shrink(scope);
             }
         });
     }
@@ -204,8 +243,8 @@ fn znode((path, node): (String, Node)) -> Option<Znode> {
 }
 
 impl Timeline<'_> {
-    /// The znodes after the transaction `zxid`, sorted by their paths.
-    pub(crate) fn replay(&self, scope: Scope<'_>, zxid: Zxid) -> Result<Vec<Znode>, Error> {
+    /// The znodes after the transaction `zxid`, sorted by their paths, and where the next page begins.
+    pub(crate) fn replay(&self, scope: Scope<'_>, zxid: Zxid) -> Result<(Vec<Znode>, Option<String>), Error> {
         let (base, mut subtree) = self.base(zxid, |subtree: &mut Subtree, node, acl| subtree.load(scope, node, acl))?;
         let keys = Key::subtree(scope.top).map(|keys| [keys, vec![Key::CLOSES]].concat());
         if !subtree.is_too_large(scope) {
@@ -214,6 +253,6 @@ impl Timeline<'_> {
         if subtree.is_too_large(scope) {
             return Err(Error::TooLarge { bytes_max: scope.bytes_max });
         }
-        Ok(subtree.nodes.into_iter().filter_map(znode).collect())
+        Ok((subtree.nodes.into_iter().filter_map(znode).collect(), subtree.end))
     }
 }

@@ -10,8 +10,8 @@ use ringkeeper_wire::base::{Acl, AclList, Perms, Zxid, path};
 use ringkeeper_wire::codec::txn::{Entry, Txn};
 use ringkeeper_wire::marks::mark;
 
-use crate::answers::{Change, Znode};
-use crate::error::Error;
+use crate::answers::{Change, Stretch, Znode};
+use crate::error::{Error, Gap};
 use crate::index::Key;
 use crate::timeline::Timeline;
 use crate::writes::each_write;
@@ -30,6 +30,7 @@ pub trait Asker {
 }
 
 /// What guards a path in the living tree.
+#[derive(Clone)]
 pub struct Present {
     /// The znode's, or else its nearest ancestor's.
     acl: AclList,
@@ -62,10 +63,13 @@ struct Rights {
 }
 
 /// The rights of today, for some paths.
+#[derive(Default)]
 struct Today<'a> {
     present: BTreeMap<&'a str, (Present, Rights)>,
     /// The last setACL of each znode that has had the path, since the oldest moment in question.
     given: BTreeMap<&'a str, Vec<(Zxid, Rights)>>,
+    /// The rights behind a gap, for the znode that had the path in this stretch before it.
+    crossed: BTreeMap<&'a str, Vec<(Stretch, Rights)>>,
 }
 
 impl Today<'_> {
@@ -73,10 +77,10 @@ impl Today<'_> {
         let (present, now) = &self.present[path];
         // A later namesake must not open the past of the znode that is gone.
         let last = self.given.get(path).and_then(|given| given.get(given.partition_point(|(zxid, _)| *zxid <= then)));
-        match last.filter(|_| !present.was_there_at(then)) {
-            Some((_, last)) => Rights { reads: now.reads && last.reads, admins: now.admins && last.admins },
-            None => *now,
-        }
+        let crossed = self.crossed.get(path).into_iter().flatten().filter(|(life, _)| life.contains(then));
+        let limits =
+            last.map(|it| it.1).into_iter().chain(crossed.map(|it| it.1)).filter(|_| !present.was_there_at(then));
+        limits.fold(*now, |all, it| Rights { reads: all.reads && it.reads, admins: all.admins && it.admins })
     }
 }
 
@@ -93,9 +97,21 @@ impl Sight<'_> {
         Rights { reads: self.asker.may(acl, Perms::READ), admins: self.asker.may(acl, Perms::ADMIN) }
     }
 
-    fn today<'p>(&self, paths: &[&'p str], oldest: Zxid) -> Result<Today<'p>, Error> {
-        let mut today = Today { present: BTreeMap::new(), given: BTreeMap::new() };
-        for (path, present) in paths.iter().zip(self.asker.present(paths)?) {
+    /// Below a parent that is gone, the living tree need not be asked for each child.
+    fn present<'p>(&self, paths: &[&'p str]) -> Result<Vec<(&'p str, Present)>, Error> {
+        let parents = Vec::from_iter(BTreeSet::from_iter(paths.iter().filter_map(|it| path::parent(it))));
+        let mut gone = BTreeMap::from_iter(parents.iter().copied().zip(self.asker.present(&parents)?));
+        gone.retain(|_, parent| parent.czxid.is_none());
+        let inherited = |path: &str| gone.get(path::parent(path)?).cloned();
+        let others = Vec::from_iter(paths.iter().copied().filter(|path| inherited(path).is_none()));
+        let asked = others.iter().copied().zip(self.asker.present(&others)?);
+        Ok(paths.iter().filter_map(|path| Some((*path, inherited(path)?))).chain(asked).collect())
+    }
+
+    /// For the znodes that had these paths, at or below `top`, at any moment from `oldest` to `newest`.
+    fn today<'p>(&self, paths: &[&'p str], top: &str, (oldest, newest): (Zxid, Zxid)) -> Result<Today<'p>, Error> {
+        let mut today = Today::default();
+        for (path, present) in self.present(paths)? {
             self.timeline.source.go_on()?;
             if !present.was_there_at(oldest) {
                 today.given.insert(path, Vec::new());
@@ -103,26 +119,81 @@ impl Sight<'_> {
             let rights = self.rights(&present.acl);
             today.present.insert(path, (present, rights));
         }
-        if !today.given.is_empty() {
+        if today.given.is_empty() {
+            return Ok(today);
+        }
+        let (mut after, mut deleted) = (oldest, BTreeMap::new());
+        for gap in self.timeline.skipped().filter(|gap| gap.through > oldest) {
+            self.follow_acls(&mut today, (after, gap.after))?;
+            // A list of changes may begin with the deletion.
+            let from =
+                if after == oldest { Zxid(oldest.0 - 1).max(self.timeline.resumed_before(oldest)) } else { after };
             self.timeline.scan(
-                (oldest, self.timeline.source.through),
-                Some(&[Key::ACLS]),
+                (from, gap.after),
+                Key::subtree(top).as_deref(),
                 &mut |Entry { header, txn, .. }| {
-                    each_write(txn, &mut |write| {
-                        if let (Txn::SetAcl { acl, version, .. }, Some(given)) =
-                            (write.txn, today.given.get_mut(write.path))
-                        {
-                            // Those of the living znode do not count. Each znode numbers its own from 1.
-                            if today.present[write.path].0.czxid.is_none_or(|czxid| header.zxid <= czxid) {
-                                given.pop_if(|_| *version != 1);
-                                given.push((header.zxid, self.rights(acl)));
-                            }
+                    each_write(txn, &mut |write| match (today.given.get_key_value(write.path), write.txn) {
+                        (Some((path, _)), Txn::Delete { .. } | Txn::CloseSession { .. }) => {
+                            _ = deleted.insert(*path, header.zxid)
                         }
+                        // In the same transaction as the deletion, it begins a znode that lives on.
+                        (Some((path, _)), Txn::Create { .. }) => {
+                            _ = deleted.entry(*path).and_modify(|at: &mut Zxid| at.0 = at.0.min(header.zxid.0 - 1))
+                        }
+                        _ => {}
                     });
                 },
             )?;
+            self.cross(&mut today, &gap, |path| deleted.get(path).copied().unwrap_or(Zxid::NONE), newest)?;
+            after = gap.through;
         }
+        self.follow_acls(&mut today, (after, self.timeline.source.through))?;
         Ok(today)
+    }
+
+    fn follow_acls(&self, today: &mut Today<'_>, (after, through): (Zxid, Zxid)) -> Result<(), Error> {
+        self.timeline.scan((after, through), Some(&[Key::ACLS]), &mut |Entry { header, txn, .. }| {
+            each_write(txn, &mut |write| {
+                if let (Txn::SetAcl { acl, version, .. }, Some(given)) = (write.txn, today.given.get_mut(write.path)) {
+                    // Those of the living znode do not count. Each znode numbers its own from 1.
+                    if today.present[write.path].0.czxid.is_none_or(|czxid| header.zxid <= czxid) {
+                        given.pop_if(|(zxid, _)| *version != 1 && *zxid > after);
+                        given.push((header.zxid, self.rights(acl)));
+                    }
+                }
+            });
+        })
+    }
+
+    /// A znode that lived when a gap began must pass its ACL in the next snapshot. If it is gone by then, nobody passes.
+    /// `deleted`: the last deletion of a path before the gap.
+    fn cross<'p>(
+        &self,
+        today: &mut Today<'p>,
+        gap: &Gap,
+        deleted: impl Fn(&str) -> Zxid,
+        newest: Zxid,
+    ) -> Result<(), Error> {
+        let living = BTreeSet::from_iter(today.given.keys().copied().filter(|path| deleted(path) < newest));
+        let mut survivors = BTreeMap::new();
+        if let Some(next) = self.timeline.snapshots.iter().find(|zxid| **zxid >= gap.through && !living.is_empty()) {
+            let (zxid, found) = self.timeline.base(*next, |found: &mut BTreeMap<&'p str, Rights>, node, acl| {
+                let path = living.get(node.znode.path()).filter(|_| node.znode.czxid() <= gap.after);
+                found.extend(path.map(|path| (*path, self.rights(acl))));
+            })?;
+            survivors = if zxid >= gap.through { found } else { survivors };
+        }
+        for path in living {
+            let rights = survivors.get(path).copied().unwrap_or(Rights { reads: false, admins: false });
+            if !(rights.reads && rights.admins) {
+                today
+                    .crossed
+                    .entry(path)
+                    .or_default()
+                    .push((Stretch { after: deleted(path), through: gap.after }, rights));
+            }
+        }
+        Ok(())
     }
 
     /// How far the asker gets from `top` towards `path` in the living tree: to it, or to an ancestor that is closed.
@@ -135,18 +206,25 @@ impl Sight<'_> {
     }
 
     /// Takes out what is hidden, and returns the highest of those paths. `znodes`: sorted, as they were at `zxid`.
-    pub fn hide_znodes(&self, znodes: &mut Vec<Znode>, zxid: Zxid) -> Result<Vec<String>, Error> {
+    /// `closed`: the hidden parents, from one page to the next.
+    pub fn hide_znodes(
+        &self,
+        znodes: &mut Vec<Znode>,
+        top: &str,
+        zxid: Zxid,
+        closed: &mut BTreeSet<String>,
+    ) -> Result<Vec<String>, Error> {
+        closed.retain(|parent| znodes.first().is_none_or(|first| first.path < format!("{parent}0")));
         let paths = Vec::from_iter(znodes.iter().map(|znode| znode.path.clone()));
-        let today = self.today(&Vec::from_iter(paths.iter().map(String::as_str)), zxid)?;
-        let (mut hidden, mut gone) = (Vec::new(), BTreeSet::new());
+        let today = self.today(&Vec::from_iter(paths.iter().map(String::as_str)), top, (zxid, zxid))?;
+        let mut hidden = Vec::new();
         for (znode, path) in std::mem::take(znodes).into_iter().zip(&paths) {
             self.timeline.source.go_on()?;
             let (then, now) = (self.rights(&znode.acl), today.rights(path, zxid));
-            if path::parent(path).is_some_and(|parent| gone.contains(parent)) {
-                gone.insert(path.as_str());
-            } else if !(then.reads && now.reads) {
-                gone.insert(path.as_str());
-                hidden.push(znode.path);
+            let is_below_hidden = path::parent(path).is_some_and(|parent| closed.contains(parent));
+            if is_below_hidden || !(then.reads && now.reads) {
+                closed.extend((znode.stat.num_children > 0).then(|| path.clone()));
+                hidden.extend((!is_below_hidden).then_some(znode.path));
             } else if then.admins && now.admins {
                 znodes.push(znode);
             } else {
@@ -163,7 +241,7 @@ impl Sight<'_> {
         let (Some(newest), Some(oldest)) = (changes.first(), changes.last()) else { return Ok(()) };
         let (newest, oldest) = (newest.zxid, oldest.zxid);
         let paths = Vec::from_iter(BTreeSet::from_iter(changes.iter().flat_map(|change| guards(&change.path, top))));
-        let today = self.today(&paths, oldest)?;
+        let today = self.today(&paths, top, (oldest, newest))?;
         // Most znodes never get another ACL. Then the living one tells it, and no snapshot is read.
         // But a multi may have deleted a namesake before it created that one.
         let deleted = changes.iter().filter(|change| change.op == "delete");

@@ -33,6 +33,7 @@ impl Files for Server {
         Ok(match folder {
             Folder::Snapshots => self.snapshots.keys().cloned().collect(),
             Folder::Journal => self.written.files.keys().map(|id| id.file_name()).collect(),
+            Folder::EarlierSnapshots | Folder::EarlierJournal => Vec::new(),
             Folder::History => self.history.borrow().keys().cloned().collect(),
         })
     }
@@ -42,6 +43,7 @@ impl Files for Server {
         let bytes = match folder {
             Folder::Snapshots => self.snapshots.get(name).cloned(),
             Folder::Journal => SegmentId::from_file_name(name).and_then(|id| self.written.files.get(&id).cloned()),
+            Folder::EarlierSnapshots | Folder::EarlierJournal => None,
             Folder::History => self.history.borrow().get(name).cloned(),
         };
         Ok(Box::new(bytes.ok_or(io::ErrorKind::NotFound)?))
@@ -52,7 +54,7 @@ impl Files for Server {
         true
     }
 
-    fn remove(&self, name: &str) {
+    fn remove(&self, _: Folder, name: &str) {
         self.history.borrow_mut().remove(name);
     }
 }
@@ -101,7 +103,8 @@ impl Server {
         (self.zxid, self.time) = (self.zxid + 1, self.time + 1000);
         let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(self.zxid), time: WallMs(self.time) };
         self.tree.apply(&header, &txn, &mut TreeChanges::new()).unwrap();
-        self.written.journal.append(header.zxid, |out| txn::encode(out, &header, &txn, None));
+        let digest = Some(txn::TxnDigest { version: txn::DIGEST_VERSION, tree: self.tree.digest() });
+        self.written.journal.append(header.zxid, |out| txn::encode(out, &header, &txn, digest));
         self.written.flush();
         self.zxid
     }
@@ -377,6 +380,9 @@ fn a_session_takes_its_ephemerals_along_although_it_lists_none() {
     server.write(Txn::CloseSession { ephemerals: None });
     let past = server.source().past("/a", zxid(3), Some(0), None).unwrap();
     assert_eq!(past.znodes[0].stat, server.tree.get("/a").unwrap().stat());
+    // This one deletes nothing.
+    server.write(Txn::CloseSession { ephemerals: None });
+    assert!(server.zxids(&subtree("/a/e"), None).1.contains("at zxid 0x3 was logged without its ephemeral znodes"));
 }
 
 #[test]
@@ -414,4 +420,29 @@ fn a_purge_spares_a_few_snapshots_within_the_bounds() {
     assert_eq!(spared(Bounds::NONE), [2]);
     let by_bytes = spared(Bounds { bytes: 8 * (16 << 10), ..Bounds::NONE });
     assert!(by_bytes[0] >= 60 - 8 * 3 && by_bytes[0] < 60 - 5 * 3 && by_bytes.len() <= 5, "{by_bytes:?}");
+}
+
+#[test]
+fn the_last_accident_is_a_whole_deletion_or_a_new_value_and_no_ordinary_work() {
+    let mut server = Server::new();
+    let found = |server: &Server| {
+        let accident = server.source().last_accident("/t", false, Some(server)).unwrap().accident;
+        accident.map(|it| (it.first.0, it.top, it.changes))
+    };
+    ["/t", "/t/old", "/t/hot", "/t/a", "/t/a/1", "/t/a/2"].iter().for_each(|it| _ = server.create(it, &OPEN_ACL));
+    assert_eq!(found(&server), None);
+    server.delete("/t/old");
+    server.time += 60_000;
+    let deleted = ["/t/a/1", "/t/a/2", "/t/a"].map(|path| (server.delete(path), server.set("/t/hot")).0);
+    server.create("/t/lease", &OPEN_ACL);
+    server.delete("/t/lease");
+    let deletion = Some((deleted[0], "/t/a".to_owned(), 3));
+    assert_eq!(found(&server), deletion);
+    let written = server.set("/t");
+    assert_eq!(found(&server), Some((written, "/t".to_owned(), 1)));
+    (0..10).for_each(|_| _ = server.set("/t"));
+    assert_eq!(found(&server), deletion);
+    let (file, at) = server.batch_of(deleted[0]);
+    file[at + 110] ^= 1;
+    assert!(server.source().last_accident("/t", false, None).unwrap().accident.unwrap().is_cut);
 }

@@ -1,17 +1,19 @@
 //! The committed transactions on a disk, within the bounds: where they begin, which are missing, and reading some.
 
 use std::cell::{Cell, OnceCell};
+use std::collections::BTreeSet;
+use std::iter::successors;
 
-use ringkeeper_state::journal::{SegmentId, Walk};
+use ringkeeper_state::journal::{Reach, SegmentId, Walk};
 use ringkeeper_state::snapshot::SnapshotHead;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{self, Entry};
 use ringkeeper_wire::marks::mark;
 
-use crate::Source;
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
 use crate::index::{Block, Front, Index, Key};
+use crate::{Source, earlier};
 
 /// The memory for indexes that cannot be saved.
 const UNSAVED_BYTES_MAX: usize = 128 << 20;
@@ -27,10 +29,35 @@ pub(crate) struct Segment {
     pub bytes: u64,
     pub front: Front,
     pub index: OnceCell<Index>,
+    /// The committed part of its journal.
+    reach: Reach,
+}
+
+impl Segment {
+    /// `None`: it has nothing that can be shown.
+    fn read(source: &Source<'_>, id: SegmentId, reach: Reach, next: Option<&Segment>) -> Option<Segment> {
+        let bytes = source.files.open_segment(id).and_then(|file| file.length()).ok()?;
+        let saved = Index::load(source.files, reach.journal, id).filter(|index| is_final(index, reach, next));
+        let mut front = saved.as_ref().map(Index::front).or_else(|| Front::read(source.files, reach.journal, id))?;
+        let is_earlier = reach.floor != source.floor;
+        front.time.take_if(|_| is_earlier && front.after == reach.through);
+        let index = saved.map(OnceCell::from).unwrap_or_default();
+        (!is_earlier || front.after <= reach.through).then_some(Segment { id, bytes, front, index, reach })
+    }
+}
+
+/// Whether an index has all that its segment will ever show.
+fn is_final(index: &Index, reach: Reach, next: Option<&Segment>) -> bool {
+    next.is_some_and(|next| match next.reach.floor == reach.floor {
+        true => index.leads_to(&next.front),
+        false => index.last() >= reach.through,
+    })
 }
 
 pub(crate) struct Timeline<'a> {
     pub source: &'a Source<'a>,
+    /// The present journal, and those that it has replaced, back to that of the oldest segment.
+    pub journals: Vec<Reach>,
     /// Oldest first, from one that a snapshot before the bounds leads to.
     pub segments: Vec<Segment>,
     /// Those that the segments continue, oldest first. Their heads are not checked.
@@ -50,19 +77,25 @@ impl<'a> Timeline<'a> {
     /// Reads the beginning of each segment that the bounds need, and no more.
     pub fn survey(source: &'a Source<'a>) -> Result<Timeline<'a>, Error> {
         let Source { files, journal, floor, through, bounds, now, .. } = *source;
-        let mut snapshots = files.snapshots()?;
+        let before = |newer: &Reach| earlier::before(files, newer.floor);
+        let mut journals = Vec::from_iter(successors(Some(Reach { journal, floor, through }), before));
+        let (mut snapshots, mut ids) = (files.snapshots(Folder::Snapshots)?, files.segments(Folder::Journal)?);
+        ids.retain(|id| *id >= floor);
+        if journals.len() > 1 {
+            snapshots = BTreeSet::from_iter([snapshots, files.snapshots(Folder::EarlierSnapshots)?].concat())
+                .into_iter()
+                .collect();
+            ids.extend(files.segments(Folder::EarlierJournal)?.into_iter().filter(|id| *id < floor));
+        }
         snapshots.retain(|zxid| *zxid <= through);
         let (mut segments, mut cut, mut bytes_so_far) = (Vec::<Segment>::new(), None, 0u64);
-        for id in files.segments()?.into_iter().take_while(|id| *id >= floor) {
+        for id in ids {
             source.go_on()?;
-            let Ok(bytes) = files.open(Folder::Journal, &id.file_name()).and_then(|file| file.length()) else {
-                continue;
-            };
-            let saved = Index::load(files, journal, id)
-                .filter(|it| segments.last().is_some_and(|next| it.leads_to(&next.front)));
-            let Some(front) = saved.as_ref().map(Index::front).or_else(|| Front::read(files, journal, id)) else {
-                continue;
-            };
+            let Some(reach) = journals.iter_mut().find(|it| it.floor <= id) else { break };
+            let newer = segments.last().filter(|it| it.reach.floor != reach.floor);
+            reach.through = newer.map_or(through, |it| it.front.after.min(through)).min(reach.through);
+            let Some(segment) = Segment::read(source, id, *reach, segments.last()) else { continue };
+            let Segment { bytes, front, .. } = segment;
             bytes_so_far = bytes_so_far.saturating_add(bytes);
             // The newest is mostly empty, so the one before it is always shown.
             if cut.is_none() && bytes_so_far > bounds.bytes && segments.len() >= 2 {
@@ -71,7 +104,7 @@ impl<'a> Timeline<'a> {
             if cut.is_none() && front.after < through && front.time.is_some_and(|time| time <= bounds.horizon(now)) {
                 cut = Some((segments.len(), Start::Age));
             }
-            segments.push(Segment { id, bytes, front, index: saved.map(OnceCell::from).unwrap_or_default() });
+            segments.push(segment);
             let needed = cut.map(|(at, _)| front.after..=segments[at].front.after);
             if needed.is_some_and(|range| snapshots.iter().any(|zxid| range.contains(zxid))) {
                 break;
@@ -79,7 +112,8 @@ impl<'a> Timeline<'a> {
         }
         segments.reverse();
         let cut = cut.map(|(at, why)| (segments.len() - 1 - at, why));
-        let mut timeline = Timeline { source, segments, snapshots, cut, unsaved_bytes: Cell::new(0) };
+        journals.retain(|it| it.floor >= segments.first().map_or(floor, |first| first.reach.floor));
+        let mut timeline = Timeline { source, journals, segments, snapshots, cut, unsaved_bytes: Cell::new(0) };
         match timeline.segments.first() {
             Some(_) if timeline.is_complete() => {}
             Some(first) => timeline.snapshots.retain(|zxid| *zxid >= first.front.after),
@@ -88,21 +122,31 @@ impl<'a> Timeline<'a> {
         Ok(timeline)
     }
 
-    /// Whether the segments begin where this history does.
+    fn oldest_floor(&self) -> SegmentId {
+        self.journals[self.journals.len() - 1].floor
+    }
+
+    /// Whether the segments begin where their journal does.
     fn is_complete(&self) -> bool {
-        let floor = self.source.floor;
+        let floor = self.oldest_floor();
         self.segments.first().is_some_and(|first| if floor.0 == 0 { first.front.batch == 1 } else { first.id == floor })
     }
 
     /// Whether the segments begin with the tree of a new server, which needs no snapshot.
     pub fn begins_empty(&self) -> bool {
-        self.source.floor.0 == 0 && self.is_complete() && self.segments[0].front.after == Zxid::ZERO
+        self.oldest_floor().0 == 0 && self.is_complete() && self.segments[0].front.after == Zxid::ZERO
     }
 
     /// `None`: it is damaged, or of another history.
     pub fn head(&self, snapshot: Zxid) -> Option<SnapshotHead> {
-        let Source { files, journal, floor, .. } = *self.source;
-        files.snapshot_head(snapshot).filter(|head| head.floor == floor && [0, journal].contains(&head.journal))
+        let head = self.source.files.snapshot_head(snapshot)?;
+        let reach = self.journals.iter().find(|it| it.floor == head.floor)?;
+        ([0, reach.journal].contains(&head.journal) && snapshot <= reach.through).then_some(head)
+    }
+
+    pub fn start_time(mut self) -> Option<WallMs> {
+        self.cut.take_if(|(_, why)| *why == Start::Age);
+        self.start().ok().map(|((_, time), _)| time)
     }
 
     /// The oldest state that is shown.
@@ -114,7 +158,7 @@ impl<'a> Timeline<'a> {
             _ if self.begins_empty() => (Zxid::ZERO, first_time.unwrap_or(self.source.now)),
             _ => oldest.ok_or(Error::Empty)?,
         };
-        let why = match (self.is_complete(), self.source.floor.0) {
+        let why = match (self.is_complete(), self.oldest_floor().0) {
             (false, _) => Start::Purged,
             (true, 0) => Start::Created,
             (true, _) => Start::Replaced,
@@ -141,33 +185,60 @@ impl<'a> Timeline<'a> {
     }
 
     pub fn index(&self, at: usize) -> Result<&Index, Error> {
-        let (Segment { id, front, index, .. }, source) = (&self.segments[at], self.source);
+        let (Segment { id, front, index, reach, .. }, source) = (&self.segments[at], self.source);
         if let Some(index) = index.get() {
             return Ok(index);
         }
-        let next = self.segments.get(at + 1).map(|next| next.front);
-        let mut built = Index::build(source, *id, *front, next)?;
-        if next.is_some_and(|next| built.leads_to(&next)) {
+        let own = Source { journal: reach.journal, through: reach.through, ..*source };
+        let mut built = Index::build(&own, *id, *front, self.next_in_journal(at).map(|next| next.front))?;
+        if is_final(&built, *reach, self.segments.get(at + 1)) {
             built.save(source.files);
         }
         self.unsaved_bytes.set(self.unsaved_bytes.get() + built.unsaved_bytes());
-        if self.unsaved_bytes.get() > UNSAVED_BYTES_MAX && built.unsaved_bytes() > 0 {
+        if self.unsaved_bytes.get() > UNSAVED_BYTES_MAX.min(source.answer_bytes_max / 4) && built.unsaved_bytes() > 0 {
             built.drop_keys();
         }
         Ok(index.get_or_init(|| built))
     }
 
+    fn next_in_journal(&self, at: usize) -> Option<&Segment> {
+        self.segments.get(at + 1).filter(|next| next.reach.floor == self.segments[at].reach.floor)
+    }
+
+    /// What a synchronization has skipped behind this segment.
+    fn skipped_behind(&self, at: usize) -> Option<Gap> {
+        let (after, newest) = (self.segments[at].reach.through, self.source.through);
+        let through = self.segments.get(at + 1).map_or(newest, |next| next.front.after.min(newest));
+        (self.next_in_journal(at).is_none() && after < through).then_some(Gap { after, through, file: None })
+    }
+
+    /// What synchronizations have skipped, oldest first.
+    pub fn skipped(&self) -> impl Iterator<Item = Gap> {
+        (0..self.segments.len()).filter_map(|at| self.skipped_behind(at))
+    }
+
+    /// The end of the last skipped stretch up to `zxid`.
+    pub fn resumed_before(&self, zxid: Zxid) -> Zxid {
+        self.skipped().map(|gap| gap.through).filter(|end| *end <= zxid).last().unwrap_or(Zxid::NONE)
+    }
+
+    /// The leader's state, with which a skipped stretch ends.
+    fn end_of(&self, gap: &Gap) -> Option<Point> {
+        gap.file.is_none().then(|| self.head(gap.through))?.map(|head| (head.zxid, head.wall))
+    }
+
     /// What is missing in a segment, and between it and the next one.
     fn gaps(&self, at: usize) -> Result<Vec<Gap>, Error> {
-        let index = self.index(at)?;
-        let through = match self.segments.get(at + 1) {
+        let (index, newest) = (self.index(at)?, self.segments[at].reach.through);
+        let through = match self.next_in_journal(at) {
             Some(next) if index.leads_to(&next.front) => index.last(),
             Some(next) => next.front.after,
-            None => self.source.through,
+            None => newest,
         };
-        let behind = Gap { after: index.last(), through, file: self.segments[at].id.file_name() };
-        let committed = |gap: Gap| Gap { through: gap.through.min(self.source.through), ..gap };
-        Ok(index.gaps.iter().cloned().chain([behind]).map(committed).filter(|gap| gap.after < gap.through).collect())
+        let behind = Gap { after: index.last(), through, file: Some(self.segments[at].id.file_name()) };
+        let committed = |gap: Gap| Gap { through: gap.through.min(newest), ..gap };
+        let damage = index.gaps.iter().cloned().chain([behind]).map(committed).filter(|gap| gap.after < gap.through);
+        Ok(damage.chain(self.skipped_behind(at)).collect())
     }
 
     /// The places of the segments that may have transactions after `after`, up to `through`.
@@ -180,17 +251,19 @@ impl<'a> Timeline<'a> {
     /// What a segment has of that range, oldest first. `keys`: only blocks that may have one of these.
     pub fn pieces(&self, at: usize, after: Zxid, through: Zxid, keys: Option<&[Key]>) -> Result<Vec<Piece<'_>>, Error> {
         self.source.go_on()?;
-        let index = self.index(at)?;
+        let (index, newest) = (self.index(at)?, self.segments[at].reach.through);
         let found = keys.and_then(|keys| index.look_up(self.source.files, keys));
         let is_wanted = |(number, block): &(usize, &Block)| {
-            block.last() > after && block.first() <= through && found.as_ref().is_none_or(|found| found[*number])
+            block.last() > after
+                && block.first() <= through.min(newest)
+                && found.as_ref().is_none_or(|found| found[*number])
         };
         let blocks = index.blocks.iter().enumerate().filter(is_wanted);
         let gaps = self.gaps(at)?.into_iter().filter(|gap| gap.through > after && gap.after < through);
         let blocks = blocks.map(|(_, block)| Piece::Block(self.segments[at].id, block));
         let mut pieces = Vec::from_iter(blocks.chain(gaps.map(Piece::Gap)));
         pieces.sort_by_key(|piece| match piece {
-            Piece::Block(_, block) => block.last(),
+            Piece::Block(_, block) => block.last().min(newest),
             Piece::Gap(gap) => gap.through,
         });
         Ok(pieces)
@@ -199,11 +272,12 @@ impl<'a> Timeline<'a> {
     /// Shows the committed transactions of a block, oldest first. Errors: also [`Error::Damaged`], for the rest of it.
     pub fn read(&self, segment: SegmentId, block: &Block, visit: &mut dyn FnMut(&Entry<'_>)) -> Result<(), Error> {
         self.source.go_on()?;
-        let (files, through) = (self.source.files, block.last().min(self.source.through));
+        let reach = self.segments[self.segments.partition_point(|it| it.id < segment)].reach;
+        let (files, through) = (self.source.files, block.last().min(reach.through));
         let mut seen = Zxid(block.first().0 - 1);
         // Twice, because it may have been packed during a read.
         for _ in 0..2 {
-            let mut walk = Walk::from_offset(self.source.journal, segment, block.offset());
+            let mut walk = Walk::from_offset(reach.journal, segment, block.offset());
             let mut is_first = true;
             'batches: while let Ok(Some(batch)) = walk.next(&mut |id, at, n, into| files.read_segment(id, at, n, into))
             {
@@ -222,7 +296,7 @@ impl<'a> Timeline<'a> {
                 }
             }
         }
-        Err(Error::Damaged(Gap { after: seen, through, file: segment.file_name() }))
+        Err(Error::Damaged(Gap { after: seen, through, file: Some(segment.file_name()) }))
     }
 
     /// Shows transactions after `after` up to `through`, oldest first: at least those with one of the keys.
@@ -254,7 +328,8 @@ impl<'a> Timeline<'a> {
 
     /// The last transaction of a segment that has this time or an earlier one.
     fn last_at(&self, at: usize, time: WallMs) -> Result<Option<Point>, Error> {
-        let is_candidate = |block: &&Block| block.earliest() <= time && block.first() <= self.source.through;
+        let is_candidate =
+            |block: &&Block| block.earliest() <= time && block.first() <= self.segments[at].reach.through;
         for block in self.index(at)?.blocks.iter().rev().filter(is_candidate) {
             let mut found = None;
             self.read(self.segments[at].id, block, &mut |Entry { header, .. }| {
@@ -272,6 +347,10 @@ impl<'a> Timeline<'a> {
     pub fn at_time(&self, time: WallMs, after: Zxid) -> Result<(Option<Point>, Option<String>), Error> {
         let mut doubt = None;
         for at in self.covering(after, self.source.through).rev() {
+            let end = self.skipped_behind(at).and_then(|gap| self.end_of(&gap));
+            if end.is_some_and(|(_, ended)| ended <= time) {
+                return Ok((end, doubt));
+            }
             let found = self.last_at(at, time)?.filter(|(zxid, _)| *zxid > after);
             let last = found.map_or(after, |(zxid, _)| zxid);
             for gap in self.gaps(at)?.into_iter().filter(|gap| last < gap.through) {
@@ -312,6 +391,13 @@ impl<'a> Timeline<'a> {
         }))
     }
 
+    /// The tree's digest before the transaction `zxid`.
+    pub fn digest_before(&self, zxid: Zxid) -> Option<i64> {
+        let ((last, _), mut found) = (self.at_zxid(Zxid(zxid.0 - 1), Zxid::ZERO).ok()??, None);
+        let _ = self.scan((Zxid(last.0 - 1), last), None, &mut |entry| found = entry.digest.map(|it| it.tree));
+        found.or_else(|| Some(self.head(last)?.digest))
+    }
+
     /// The last transaction after `after`, up to `zxid`.
     pub fn at_zxid(&self, zxid: Zxid, after: Zxid) -> Result<Option<Point>, Error> {
         for at in self.covering(after, zxid).rev() {
@@ -320,6 +406,9 @@ impl<'a> Timeline<'a> {
                 Some(Piece::Block(segment, block)) => self.read(segment, block, &mut |Entry { header, .. }| {
                     found = (header.zxid <= zxid).then_some((header.zxid, header.time)).or(found);
                 }),
+                Some(Piece::Gap(gap)) if gap.through <= zxid && self.end_of(&gap).is_some() => {
+                    return Ok(self.end_of(&gap));
+                }
                 Some(Piece::Gap(gap)) => Err(Error::Damaged(gap)),
                 None => continue,
             };

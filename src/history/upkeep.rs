@@ -51,6 +51,16 @@ impl Source<'_> {
         due.map(|at| timeline.index(at).map(|_| closed[at].id)).transpose()
     }
 
+    /// The oldest state that is shown.
+    pub fn start(&self) -> Result<(Zxid, WallMs), Error> {
+        Ok(Timeline::survey(self)?.start()?.0)
+    }
+
+    /// The time of [`Source::start`], without the indexing that its zxid may take.
+    pub fn start_time(&self) -> Option<WallMs> {
+        Timeline::survey(self).ok().filter(|_| self.bounds.is_on())?.start_time()
+    }
+
     /// Deletes the indexes of segments that are gone, or beyond the bounds.
     pub fn drop_old_indexes(&self) -> Result<(), Error> {
         let names = indexes(self.files);
@@ -59,7 +69,7 @@ impl Source<'_> {
             names
                 .iter()
                 .filter(|name| oldest.as_ref().is_none_or(|it| *name < it))
-                .for_each(|it| self.files.remove(it));
+                .for_each(|it| self.files.remove(Folder::History, it));
         }
         Ok(())
     }
@@ -71,7 +81,12 @@ impl Timeline<'_> {
         let first = self.segments.partition_point(|segment| segment.front.after < zxid).saturating_sub(1);
         // The open segment is there anyway.
         let journal_bytes = self.segments[first..].iter().rev().skip(1).map(|segment| segment.bytes).sum();
-        Some(Candidate { zxid, time: self.head(zxid)?.wall, bytes, journal_bytes })
+        Some(Candidate {
+            zxid,
+            time: self.head(zxid).filter(|head| head.floor == self.source.floor)?.wall,
+            bytes,
+            journal_bytes,
+        })
     }
 }
 
@@ -83,5 +98,5 @@ fn indexes(files: &dyn Files) -> Vec<String> {
 
 /// For a disk that is short of room, or a history that is switched off.
 pub fn drop_indexes(files: &dyn Files) {
-    indexes(files).iter().for_each(|name| files.remove(name));
+    indexes(files).iter().for_each(|name| files.remove(Folder::History, name));
 }

@@ -1,6 +1,8 @@
 //! What a transaction does to single znodes.
 
-use ringkeeper_wire::codec::txn::Txn;
+use ringkeeper_wire::codec::txn::{Entry, Txn, TxnHeader};
+
+use crate::answers::Change;
 
 /// One znode's part of a transaction.
 pub(crate) struct Write<'a> {
@@ -25,8 +27,19 @@ pub(crate) fn each_write<'a>(txn: &'a Txn<'a>, visit: &mut impl FnMut(Write<'a>)
 }
 
 impl Write<'_> {
-    /// [`Change::op`](crate::answers::Change::op).
-    pub fn op(&self) -> &'static str {
+    pub fn change(&self, &TxnHeader { zxid, time, session, .. }: &TxnHeader) -> Change {
+        Change {
+            zxid,
+            time,
+            op: self.op().to_owned(),
+            path: self.path.to_owned(),
+            session,
+            bytes: self.bytes(),
+            writer: None,
+        }
+    }
+
+    fn op(&self) -> &'static str {
         match self.txn {
             Txn::Create { .. } => "create",
             Txn::Delete { .. } => "delete",
@@ -36,12 +49,44 @@ impl Write<'_> {
         }
     }
 
-    pub fn bytes(&self) -> Option<u32> {
+    fn bytes(&self) -> Option<u32> {
         match self.txn {
             Txn::Create { data, .. } | Txn::SetData { data, .. } | Txn::Reconfig { data, .. } => {
                 Some(data.as_ref().map_or(0, |data| data.len() as u32))
             }
             _ => None,
         }
+    }
+}
+
+/// Whether a transaction changes a znode that `is_meant`.
+pub fn writes_any(txn: &Txn<'_>, is_meant: impl Fn(&str) -> bool) -> bool {
+    let mut found = false;
+    each_write(txn, &mut |write| found |= is_meant(write.path));
+    found
+}
+
+/// Finds the ends of sessions that were logged without the ephemeral znodes that they delete. Only the digest shows that.
+#[derive(Default)]
+pub struct UnlistedEnds {
+    digest: Option<i64>,
+}
+
+impl UnlistedEnds {
+    /// Whether the next transaction is one. `None`: that depends on the transaction before it, which was not shown.
+    pub fn check(&mut self, Entry { txn, digest, .. }: &Entry<'_>) -> Option<bool> {
+        let before = std::mem::replace(&mut self.digest, digest.map(|it| it.tree));
+        match (txn, self.digest) {
+            (Txn::CloseSession { ephemerals }, Some(after)) if ephemerals.as_ref().is_none_or(Vec::is_empty) => {
+                Some(before? != after)
+            }
+            _ => Some(false),
+        }
+    }
+
+    pub fn caveat(TxnHeader { session, zxid, .. }: &TxnHeader) -> String {
+        format!(
+            "The end of session {session} at zxid {zxid} was logged without its ephemeral znodes. Znodes that expire in this way are not listed."
+        )
     }
 }

@@ -136,10 +136,11 @@ impl Examiner<'_> {
                 return Ok(Err(format!("a stranger sees {change:?}")));
             }
         }
-        let (mut listed, mut has_gap) = (Vec::new(), false);
+        let (mut listed, mut has_gap, mut gaps) = (Vec::new(), false, Vec::new());
         let from = loop {
             let page = self.source.changes(&query, None)?;
             has_gap |= page.known.caveats.iter().any(|caveat| caveat.contains("damaged"));
+            gaps.extend(page.known.gaps);
             listed.extend(page.changes.into_iter().map(|it| (it.zxid.0, it.time.0, it.session.0, it.op, it.path)));
             match page.next {
                 Some(next) if query.before.is_some_and(|before| next >= before) => {
@@ -159,9 +160,17 @@ impl Examiner<'_> {
             let is_there = if query.is_subtree { is_within(path, &query.path) } else { *path == query.path };
             is_there && (after + 1..=through).contains(zxid) && query.session.is_none_or(|asked| asked.0 == *session)
         };
-        let due = Vec::from_iter(rows.iter().rev().filter(is_asked).cloned());
-        let is_right =
-            if has_gap { self.may_be_damaged && listed.iter().all(|it| rows.contains(it)) } else { listed == due };
+        let is_known = |row: &&Row| !gaps.iter().any(|gap| gap.contains(Zxid(row.0)));
+        let due = Vec::from_iter(rows.iter().rev().filter(is_asked).filter(is_known).cloned());
+        let is_true = || listed.iter().all(|it| rows.contains(it));
+        let is_right = match has_gap {
+            true => self.may_be_damaged && is_true(),
+            false => {
+                listed == due
+                    || [query.since, query.until].into_iter().flatten().any(|at| self.is_blurred(steps, at))
+                        && is_true()
+            }
+        };
         Ok(if is_right {
             Ok(())
         } else {
@@ -169,11 +178,28 @@ impl Examiner<'_> {
         })
     }
 
+    /// Whether a time means a transaction that the member has skipped, or the end of such a stretch by its own clock.
+    fn is_blurred(&self, steps: &[&CommittedTxn], at: Moment) -> bool {
+        matches!(at, Moment::Time(_))
+            && match self.source.past("/", at, Some(0), None) {
+                Ok(past) => is_at_gap(&past, resolve(steps, at)),
+                Err(error) => matches!(error, Error::Damaged(_)),
+            }
+    }
+
     fn subtree(&self, top: &str, zxid: i64, depth: Option<u32>) -> Vec<Znode> {
         let is_asked =
             |path: &str| is_within(path, top) && depth.is_none_or(|depth| depth_of(path) <= depth_of(top) + depth);
         let nodes = self.model.tree_at(zxid).filter(|(path, _)| is_asked(path) && !undo::is_system(path));
         nodes.map(|(path, node)| znode(path, node)).collect()
+    }
+
+    /// What a stranger gets in about three pages.
+    fn in_pages(&self, top: &str, at: Moment, depth: Option<u32>, count: usize) -> Result<Vec<Znode>, Error> {
+        let (mut source, mut all) = (self.source, Vec::new());
+        source.answer_bytes_max = 1000 + 200 * count;
+        source.past_in_pages(top, at, depth, Some(self), &mut |page, _| all.extend(page))?;
+        Ok(all)
     }
 
     fn check_past(
@@ -195,6 +221,7 @@ impl Examiner<'_> {
         let next = steps.iter().position(|step| step.header.zxid > past.zxid).filter(|_| has_gap);
         let zxid =
             resolve(next.map_or(steps, |next| &steps[..=next]), at).max(past.known.from.map_or(0, |from| from.0.0));
+        let zxid = if matches!(at, Moment::Time(_)) && is_at_gap(&past, zxid) { past.zxid.0 } else { zxid };
         let due = self.subtree(top, zxid, depth);
         if past.zxid != Zxid(zxid) || past.znodes != due {
             return Ok(Err(format!("{past:?}, due at {zxid:#x} was {due:?}")));
@@ -203,6 +230,9 @@ impl Examiner<'_> {
             Err(Error::Hidden(_)) => Vec::new(),
             shown => shown?.znodes,
         };
+        if shown.len() > 2 && zxid % 4 == 0 && self.in_pages(top, at, depth, shown.len())? != shown {
+            return Ok(Err("the pages are not the whole answer".into()));
+        }
         let is_closed = |it: &&Znode| {
             !self.may(&it.acl, Perms::READ)
                 || self.tree.get(&it.path).is_some_and(|now| !self.may(now.acl(), Perms::READ))
@@ -220,6 +250,11 @@ impl Examiner<'_> {
             Ok(())
         })
     }
+}
+
+/// Whether the answer for a time may be another state than `due`, and tells of the gap that is the cause.
+fn is_at_gap(past: &Past, due: i64) -> bool {
+    past.known.gaps.iter().any(|gap| gap.contains(Zxid(due)) || gap.through == past.zxid && due <= past.zxid.0)
 }
 
 /// The last transaction at or before a moment.

@@ -1,7 +1,7 @@
 //! The commands of the binary other than the server and `bench`: [`shell`] for znodes, [`operate`] for
 //! disks and members.
 
-mod admin_list;
+mod admin;
 pub mod backup;
 pub mod end_session;
 pub mod history;

@@ -1,12 +1,15 @@
-//! A profile becomes the defaults of the flags, so flags and variables win over it.
+//! A profile becomes the defaults of the flags, so flags and variables win over it. But a command that writes is
+//! refused if they name other servers than the profile.
 //!
 //! The command line is read twice: first to learn the command and what is given, then with those defaults.
 
 use std::env;
+use std::net::ToSocketAddrs;
 
 use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches};
+use ringkeeper_client::{http, parse_address};
 
 use super::file::{Entry, KEYS, Key, NEEDS, Profile};
 use super::store;
@@ -17,6 +20,12 @@ const VARIABLE: &str = "RINGKEEPER_PROFILE";
 const BENCH: &str = "bench";
 /// `bench` takes these keys from its command line alone: a login that is set up for other commands must not change a run.
 const LOGIN_KEYS: [&str; 5] = ["user", "password-file", "login", "keytab", "server-principal"];
+
+/// The subcommands that only read. The shell's prompt is not among them.
+const READERS: &str = "status history slow ok-to-stop bench list ls tree find grep du cat stat diff watch tail who owner watchers \
+                       whoami top word";
+/// These replace much, so even the flag --server must agree with the profile.
+const REPLACERS: [&str; 3] = ["save", "restore", "undo"];
 
 /// The command line, with `--profile` on every command that connects.
 pub fn command() -> Command {
@@ -66,6 +75,8 @@ fn with_flags(change: impl Fn(Arg, &'static Key) -> Arg) -> Command {
 struct Given {
     connects: bool,
     is_bench: bool,
+    /// The innermost one.
+    subcommand: String,
     /// The command reads a data directory in place of a server.
     is_offline: bool,
     profile: Option<String>,
@@ -88,6 +99,7 @@ impl Given {
         }
         if let Some((name, matches)) = matches.subcommand() {
             self.is_bench |= name == BENCH;
+            name.clone_into(&mut self.subcommand);
             self.note(command.find_subcommand(name).expect("the parser has found it"), matches);
         }
     }
@@ -112,6 +124,30 @@ impl Given {
         store::default()?.map(load).transpose()
     }
 
+    /// Errors: a command that writes is given servers that have none in common with those of the profile.
+    fn check_target(&self, name: &str, profile: &Profile) -> Result<(), String> {
+        let only_reads = READERS.split(' ').any(|it| it == self.subcommand);
+        for (key, value, source) in self.values.iter().filter(|(key, ..)| matches!(key.name, "server" | "admin")) {
+            let Some(own) = profile.entry(key.name).map(|it| &it.value).filter(|own| *own != value) else { continue };
+            let variable = key.variable.filter(|_| *source == ValueSource::EnvVariable);
+            // Those commands prove by themselves that an admin port is of the profile's servers.
+            let is_unchecked = key.name == "server" || profile.entry("server").is_none();
+            let must_agree =
+                variable.is_some() && !only_reads || REPLACERS.contains(&&*self.subcommand) && is_unchecked;
+            if must_agree
+                && !have_one_in_common([own, value], if key.name == "admin" { http::ADMIN_PORT } else { 2181 })
+            {
+                let given = variable.map_or_else(|| format!("--{}", key.name), str::to_owned);
+                return Err(format!(
+                    "the profile {name} names {own}, but {given} names {value}, which may be another ensemble; leave one of them out. \
+                     Nothing was changed"
+                ));
+            }
+            variable.inspect(|variable| eprintln!("note: {variable}={value} wins over the profile {name}"));
+        }
+        Ok(())
+    }
+
     /// Whether nothing that is given takes its place.
     fn leaves(&self, entry: &Entry, profile: &Profile) -> bool {
         if self.is_bench && LOGIN_KEYS.contains(&entry.key.name) {
@@ -122,6 +158,20 @@ impl Given {
         let has_password = entry.key.name == "password-file" && env::var_os("RINGKEEPER_PASSWORD").is_some();
         self.value(entry.key.name).is_none() && !entry.key.belongs_to.is_some_and(is_replaced) && !has_password
     }
+}
+
+/// `lists`: values of --server or --admin.
+fn have_one_in_common(lists: [&str; 2], usual_port: u16) -> bool {
+    let [one, other] = lists.map(|list| {
+        let hosts = list.split(',').filter_map(|it| it.trim().rsplit("://").next()?.split('/').next());
+        Vec::from_iter(hosts.flat_map(|it| parse_address(it, usual_port)))
+    });
+    if one.iter().any(|it| other.contains(it)) {
+        return true;
+    }
+    let [one, other] = [one, other]
+        .map(|all| Vec::from_iter(all.iter().flat_map(|it| (&*it.host, it.port).to_socket_addrs()).flatten()));
+    one.iter().any(|it| other.contains(it))
 }
 
 /// The outer error is the profile's, the inner one the command line's.
@@ -143,11 +193,7 @@ pub fn parse() -> Result<Result<Cli, clap::Error>, String> {
         let (file, key) = (profile.file.display(), it.key.name);
         return Err(format!("{file}:{}: {key} must name a file with the password, and there is no such file", it.line));
     }
-    for (key, value, _) in given.values.iter().filter(|(.., source)| *source == ValueSource::EnvVariable) {
-        if matches!(key.name, "server" | "admin") && profile.entry(key.name).is_some_and(|it| it.value != *value) {
-            eprintln!("note: {}={value} wins over the profile {name}", key.variable.unwrap_or_default());
-        }
-    }
+    given.check_target(&name, &profile)?;
     let value = |name: &str| entries.iter().find(|it| it.key.name == name).map(|it| it.value.clone());
     let command = with_flags(|arg, key| {
         let is_met = NEEDS.iter().any(|(name, needed)| *name == key.name && value(needed).is_some());
@@ -155,6 +201,9 @@ pub fn parse() -> Result<Result<Cli, clap::Error>, String> {
         // A default must live as long as the program.
         value(key.name).into_iter().fold(arg, |arg, value| arg.default_value(&*value.leak()))
     });
+    let is_named = given.value("server").is_some() || value("server").is_some();
+    let tell = |arg: Arg| if is_named && arg.get_id() == "server_is_named" { arg.default_value("true") } else { arg };
+    let command = each(command, &|command| command.mut_args(tell));
     Ok(command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)))
 }
 

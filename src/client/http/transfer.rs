@@ -1,38 +1,64 @@
-//! A request whose body, or whose answer, is too long to keep in memory.
+//! One request, whose body or answer may be too long to keep in memory.
 
-use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::time::{Duration, Instant};
+use std::io::{self, ErrorKind, Read, Write};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Poll, Wake};
+use std::time::Duration;
 
+use hyper::body::{Body, Buf, Bytes, Incoming};
+use hyper::{HeaderMap, Request, Response, header};
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
+use super::link::{Flag, Link, Upload, io_error};
 use super::{claim, digest_login, with_scheme};
-use crate::{Error, Options, Stream, dial};
+use crate::{Error, Options, dial};
 
-const HEAD_BYTES_MAX: u64 = 64 << 10;
 const JSON_BYTES_MAX: u64 = 1 << 20;
+
+type Answer = hyper::Result<Response<Incoming>>;
 
 /// Writing sends the body of the request. After [`Transfer::head`], reading gives that of the answer.
 pub struct Transfer {
-    stream: BufReader<Patient>,
+    pub(super) link: Link,
+    upload: Upload,
+    /// The server has sent the status 100.
+    wants_body: Arc<Flag>,
+    answer: Option<Pin<Box<dyn Future<Output = Answer> + Send + Sync>>>,
+    body: Option<Incoming>,
+    piece: Bytes,
 }
 
 /// The status and the headers of an answer.
 pub struct Head {
     pub status: u16,
-    headers: Vec<(String, String)>,
+    headers: HeaderMap,
 }
 
 impl Head {
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.headers.iter().find(|(other, _)| other.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        self.headers.get(name)?.to_str().ok()
     }
 }
 
 impl Transfer {
     /// Connects as [`request`](super::request) does. Afterwards the server may be silent for `patience` at a time.
     pub fn get(options: &Options, server: &str, target: &str, patience: Duration) -> Result<Transfer, Error> {
-        Transfer::begin(options, server, &format!("GET {target} HTTP/1.0"), patience)
+        Transfer::get_as(digest_login(options).as_deref(), options, server, target, patience)
+    }
+
+    /// With the login of [`request_as`](super::request_as).
+    pub fn get_as(
+        login: Option<&str>,
+        options: &Options,
+        server: &str,
+        target: &str,
+        patience: Duration,
+    ) -> Result<Transfer, Error> {
+        with_scheme(login, options, server, |options, at| {
+            Transfer::begin(login, options, at, ("GET", target), 0, patience)
+        })
     }
 
     /// The first head has status 100 if the server wants the body. So a refusal is not lost behind a long one.
@@ -43,46 +69,67 @@ impl Transfer {
         bytes: u64,
         patience: Duration,
     ) -> Result<Transfer, Error> {
-        let start = format!(
-            "POST {target} HTTP/1.1\r\nConnection: close\r\nExpect: 100-continue\r\n\
-             Content-Type: application/octet-stream\r\nContent-Length: {bytes}"
-        );
-        Transfer::begin(options, server, &start, patience)
+        let login = digest_login(options);
+        let login = login.as_deref();
+        with_scheme(login, options, server, |options, at| {
+            Transfer::begin(login, options, at, ("POST", target), bytes, patience)
+        })
     }
 
-    fn begin(options: &Options, server: &str, start: &str, patience: Duration) -> Result<Transfer, Error> {
-        let login = digest_login(options);
-        with_scheme(login.as_deref(), options, server, |options: &Options, address: &PeerAddress| {
-            let head =
-                format!("{start}\r\nHost: {address}\r\nAuthorization: {}\r\n\r\n", claim(login.as_deref(), options)?);
-            let stream = dial::open(options, address, 0, options.connect_timeout).map_err(Error::Unreachable)?;
-            let mut transfer = Transfer { stream: BufReader::with_capacity(1 << 16, Patient { stream, patience }) };
-            transfer.write_all(head.as_bytes()).map_err(|why| Error::Unreachable(format!("{address}: {why}")))?;
-            Ok(transfer)
-        })
+    pub(super) fn begin(
+        login: Option<&str>,
+        options: &Options,
+        address: &PeerAddress,
+        (method, target): (&str, &str),
+        bytes: u64,
+        patience: Duration,
+    ) -> Result<Transfer, Error> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(target)
+            .header(header::HOST, address.to_string())
+            .header(header::AUTHORIZATION, claim(login, options)?.as_bytes())
+            .header(header::CONNECTION, "close")
+            .header(header::CONTENT_LENGTH, bytes);
+        if bytes > 0 {
+            request =
+                request.header(header::EXPECT, "100-continue").header(header::CONTENT_TYPE, "application/octet-stream");
+        }
+        let (upload, wants_body) = (Upload::of(bytes), Arc::new(Flag::default()));
+        let mut request = request.body(upload.clone()).map_err(|why| Error::Protocol(format!("{address}: {why}")))?;
+        if bytes > 0 {
+            let wants_body = wants_body.clone();
+            hyper::ext::on_informational(&mut request, move |_| wants_body.wake_by_ref());
+        }
+        let stream = dial::open(options, address, 0, options.connect_timeout).map_err(Error::Unreachable)?;
+        let (link, mut sender) =
+            Link::open(stream, patience).map_err(|why| Error::Unreachable(format!("{address}: {why}")))?;
+        let answer = Box::pin(sender.send_request(request));
+        Ok(Transfer { link, upload, wants_body, answer: Some(answer), body: None, piece: Bytes::new() })
+    }
+
+    /// Waits for the answer, but only until `is_done`.
+    fn answer_unless(&mut self, is_done: impl Fn() -> bool) -> io::Result<Option<Answer>> {
+        let answer = self.answer.as_mut().ok_or(ErrorKind::BrokenPipe)?;
+        let found =
+            self.link.wait(|cx| if is_done() { Poll::Ready(None) } else { answer.as_mut().poll(cx).map(Some) })?;
+        Ok(found.inspect(|_| self.answer = None))
     }
 
     /// Waits for the next head.
     pub fn head(&mut self) -> io::Result<Head> {
-        let mut lines = (&mut self.stream).take(HEAD_BYTES_MAX).split(b'\n');
-        let mut next = || {
-            let line = lines.next().ok_or_else(|| io::Error::other("the connection ended without an answer"))??;
-            io::Result::Ok(String::from_utf8_lossy(&line).trim_end().to_owned())
+        let wants_body = self.wants_body.clone();
+        let Some(answer) = self.answer_unless(|| wants_body.take())? else {
+            return Ok(Head { status: 100, headers: HeaderMap::new() });
         };
-        let status = next()?.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
-        let status = status.ok_or_else(|| io::Error::other("the answer is not HTTP"))?;
-        let mut headers = Vec::new();
-        loop {
-            match next()? {
-                line if line.is_empty() => return Ok(Head { status, headers }),
-                line => headers.extend(line.split_once(':').map(|(name, value)| (name.to_owned(), value.to_owned()))),
-            }
-        }
+        let (head, body) = answer.map_err(io_error)?.into_parts();
+        self.body = Some(body);
+        Ok(Head { status: head.status.as_u16(), headers: head.headers })
     }
 
     /// The body of the answer; null if it is no JSON.
     pub fn json(self) -> Value {
-        let mut values = serde_json::Deserializer::from_reader(self.stream.take(JSON_BYTES_MAX)).into_iter();
+        let mut values = serde_json::Deserializer::from_reader(self.take(JSON_BYTES_MAX)).into_iter();
         values.next().and_then(Result::ok).unwrap_or_default()
     }
 
@@ -92,46 +139,34 @@ impl Transfer {
     }
 }
 
+/// A body that is cut off just ends: each caller knows where its own should.
 impl Read for Transfer {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.stream.read(into)
+        while self.piece.is_empty()
+            && let Some(body) = &mut self.body
+        {
+            match self.link.wait(|cx| Pin::new(&mut *body).poll_frame(cx))?.map(|frame| frame.map_err(io_error)) {
+                Some(Ok(frame)) => self.piece = frame.into_data().unwrap_or_default(),
+                Some(Err(error)) if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                    return Err(error);
+                }
+                _ => self.body = None,
+            }
+        }
+        (&mut self.piece).reader().read(into)
     }
 }
 
 impl Write for Transfer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.get_mut().persist(|stream| stream.write(bytes))
+        let upload = self.upload.clone();
+        *upload.piece() = Some(Bytes::copy_from_slice(bytes));
+        let Some(early) = self.answer_unless(|| upload.piece().is_none())? else { return Ok(bytes.len()) };
+        self.answer = Some(Box::pin(std::future::ready(early)));
+        Err(ErrorKind::BrokenPipe.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
-    }
-}
-
-/// A stream that waits longer than its socket's timeout, which is that for connecting.
-struct Patient {
-    stream: Stream,
-    patience: Duration,
-}
-
-impl Patient {
-    fn persist(&mut self, mut call: impl FnMut(&mut Stream) -> io::Result<usize>) -> io::Result<usize> {
-        let began = Instant::now();
-        loop {
-            match call(&mut self.stream) {
-                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
-                done => return done,
-            }
-            if began.elapsed() >= self.patience {
-                let why = format!("the server has been silent for {} s", began.elapsed().as_secs());
-                return Err(io::Error::new(ErrorKind::TimedOut, why));
-            }
-        }
-    }
-}
-
-impl Read for Patient {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.persist(|stream| stream.read(into))
     }
 }

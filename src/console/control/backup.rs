@@ -13,7 +13,9 @@ use http_body_util::BodyExt;
 use ringkeeper_convert::ConvertError;
 use ringkeeper_machines::replica::{Replica, State};
 use ringkeeper_state::mail::metrics::{Basic, Counter};
-use ringkeeper_state::snapshot::Frozen;
+use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
+use ringkeeper_state::tree::acl::SUPER;
+use ringkeeper_sys::clock;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
 use tokio::runtime::Handle;
@@ -22,12 +24,17 @@ use tokio::time::{sleep, timeout};
 
 use super::pace::Pace;
 use super::rate_limit::{Permit, RateLimiter};
-use super::{Caller, Control, Failure, aside};
+use super::{Caller, Control, Failure, Machines, aside};
+
+/// How long a purge may take to make room for a backup.
+const ROOM_TIME: Duration = Duration::from_secs(60);
 
 impl Control {
-    /// `refusals` counts those that come too early.
-    async fn turn(&self, limiter: &RateLimiter, refusals: Counter) -> Result<Permit, Failure> {
-        let turn = limiter.acquire(Duration::from_millis(self.config.http.rate_interval_ms)).await;
+    /// `refusals` counts those that come too early. The super user never does.
+    async fn turn(&self, request: &Parts, limiter: &RateLimiter, refusals: Counter) -> Result<Permit, Failure> {
+        let is_super = self.identify(request)?.iter().any(|id| id.scheme == SUPER);
+        let interval_ms = if is_super { 0 } else { self.config.http.rate_interval_ms };
+        let turn = limiter.acquire(Duration::from_millis(interval_ms)).await;
         if turn.is_err() {
             self.machines.count(refusals).await;
         }
@@ -70,21 +77,32 @@ pub(super) struct SnapshotBody {
     bytes: u64,
     pace: Pace,
     permit: Permit,
+    machines: Machines,
 }
 
 pub(super) async fn snapshot(request: &Parts, is_for_disk: bool, control: &Control) -> Result<SnapshotBody, Failure> {
     if !control.config.http.snapshot_enabled {
         return Err(switched_off("admin.snapshot.enabled"));
     }
-    let permit = control.turn(&control.snapshots, Counter::SnapshotRateLimitedCount).await?;
+    let permit = control.turn(request, &control.snapshots, Counter::SnapshotRateLimitedCount).await?;
+    let name = control.config.console.name.clone();
     let taken = control.machines.replica(move |replica, _, _| {
-        let (state, ticket) = if is_for_disk { replica.take_snapshot() } else { replica.freeze() };
+        let (mut state, ticket) = if is_for_disk { replica.take_snapshot() } else { replica.freeze() };
+        Provenance { identity: replica.ensemble_id().map(|id| id.to_string()), name }
+            .add_to(&mut state, replica.tree());
         (ringkeeper_convert::backup_bytes(&state, replica.tree()), state, ticket)
     });
     let (bytes, state, ticket) = taken.await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
-    Ok(SnapshotBody { state, bytes, pace: Pace::new(control.config.backup_bytes_per_second()), permit })
+    control.note_follower(request, state.zxid);
+    Ok(SnapshotBody {
+        machines: control.machines.clone(),
+        state,
+        bytes,
+        pace: Pace::new(control.config.backup_bytes_per_second()),
+        permit,
+    })
 }
 
 /// Encodes a state on a thread of its own, which lets the executors go first. Blocks.
@@ -114,10 +132,10 @@ impl SnapshotBody {
 
 impl IntoResponse for SnapshotBody {
     fn into_response(self) -> Response {
-        let SnapshotBody { state, bytes, mut pace, permit } = self;
+        let SnapshotBody { state, bytes, mut pace, permit, machines } = self;
         let (pieces, mut next) = mpsc::channel::<io::Result<Bytes>>(2);
         tokio::task::spawn_blocking(move || {
-            let mut permit = permit;
+            let (mut permit, taken) = (permit, Some(clock::now().wall));
             let gone = |_| ConvertError::Refused("the caller has gone".to_owned());
             let sent = encode(state, |piece| {
                 let piece = Bytes::copy_from_slice(piece);
@@ -128,6 +146,10 @@ impl IntoResponse for SnapshotBody {
                 pieces.blocking_send(Ok(piece)).map_err(gone)
             });
             permit.has_succeeded = sent.is_ok();
+            if sent.is_ok() {
+                let _ = Handle::current()
+                    .block_on(machines.replica(move |replica, _, _| replica.recovery_points().saved = taken));
+            }
         });
         let headers = [
             (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
@@ -150,7 +172,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
         .replica(|replica, _, _| replica.may_restore())
         .await?
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    let permit = control.turn(&control.restores, Counter::RestoreRateLimitedCount).await?;
+    let permit = control.turn(request, &control.restores, Counter::RestoreRateLimitedCount).await?;
     let (caller, began) = (Caller::of(request).address, Instant::now());
     tracing::info!(%caller, "the command restore begins");
     let restored = replace(body, permit, control).await;
@@ -168,17 +190,20 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
 }
 
 async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, Failure> {
-    let rules = control.machines.replica(|replica, _, _| replica.tree().rules()).await?;
+    let (rules, limits) =
+        control.machines.replica(|replica, _, _| (replica.tree().rules(), replica.restore_limits())).await?;
     let upload = Upload { body, piece: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
     let (state, mut permit) = aside(move || {
-        let read = ringkeeper_convert::read_backup(upload, rules, RECORD_BYTES_MAX, &mut |line| {
-            tracing::info!("restore: {line}")
-        });
+        let read =
+            ringkeeper_convert::read_backup_within(upload, (rules, RECORD_BYTES_MAX, Some(limits)), &mut |line| {
+                tracing::info!("restore: {line}")
+            });
         (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), permit)
     })
     .await;
     // Apache says 500 (parity AD-76), which makes callers send the same file again.
     let state = state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("Nothing was changed: {why}")))?;
+    make_room(control, stream::bytes(&state.tree, 0) + state.tree.stored_acl_bytes()).await?;
     control
         .machines
         .replica(|replica, _, out| replica.restore(state, out))
@@ -187,6 +212,22 @@ async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, 
     // The restore goes on if the caller leaves now.
     permit.has_succeeded = true;
     outcome(control, "the restored state", Replica::restore_outcome).await.inspect_err(|_| permit.has_succeeded = false)
+}
+
+/// Returns when a backup of this length fits the disk.
+pub(super) async fn make_room(control: &Control, bytes: u64) -> Result<(), Failure> {
+    let began = Instant::now();
+    let why = loop {
+        match control.machines.replica(move |replica, now, _| replica.make_room_for_backup(bytes, now)).await? {
+            Ok(true) => return Ok(()),
+            Ok(false) if began.elapsed() < ROOM_TIME => sleep(Duration::from_millis(50)).await,
+            Ok(false) => {
+                break "the purge has not made enough room in dataDir for the backup: free some space".to_owned();
+            }
+            Err(why) => break why,
+        }
+    };
+    Err(Failure::new(StatusCode::INSUFFICIENT_STORAGE, format!("Nothing was changed: {why}")))
 }
 
 /// The body of a request, for a thread that may block.

@@ -1,12 +1,12 @@
-//! `GET /backup/source`: what `ringkeeper backup` needs to choose a member.
+//! `GET /backup/source`: what `ringkeeper backup` needs to choose a member. `POST /backup/room` prepares one for a restore.
 
 use axum::Json;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::http::request::Parts;
 use ringkeeper_state::mail::SurveyKind;
 use serde_json::{Value, json};
 
-use super::{Authorised, Control, Failure};
+use super::{Authorised, Control, Failure, backup, commands};
 use crate::members::admin_ports;
 
 pub(super) async fn show(
@@ -19,16 +19,25 @@ pub(super) async fn show(
     let facts = control.machines.replica(|replica, now, _| {
         // On a learner only the second shows an epoch that has no transaction yet.
         let zxid = replica.last_proposed().max(replica.last_committed());
-        (replica.is_serving(), zxid, replica.tree().znode_count(), replica.identity(), now.wall)
+        (
+            replica.is_serving(),
+            zxid,
+            replica.tree().znode_count(),
+            replica.ensemble_id(),
+            now.wall,
+            replica.restore_limits(),
+        )
     });
-    let (is_serving, zxid, znodes, identity, time) = facts.await?;
+    let (is_serving, zxid, znodes, identity, time, limits) = facts.await?;
     let member = report.replica.member.as_ref();
     let ports = admin_ports(config, &report.replica).into_iter();
     let members = ports.map(|(id, admin)| json!({ "id": id.0, "admin": admin.to_string() }));
     let client_ports = config.client.client_addr.iter().chain(&config.client.secure.addr).map(|at| at.port());
     Ok(Json(json!({
         "id": member.map(|it| it.me.0),
-        "ensemble": identity.and_then(|it| it.agreed()).map(|id| id.to_string()),
+        "ensemble": identity.map(|id| id.to_string()),
+        "name": config.console.name,
+        "limits": { "tree_bytes": limits.tree_bytes, "indexes": limits.indexes, "disk_bytes": limits.disk_bytes },
         "role": is_serving.then_some(report.replica.server_state),
         "zxid": zxid.0,
         "znodes": znodes,
@@ -38,4 +47,24 @@ pub(super) async fn show(
         "commands": config.http.command_url,
         "members": members.collect::<Vec<_>>(),
     })))
+}
+
+#[derive(serde::Deserialize)]
+pub(super) struct Room {
+    bytes: u64,
+}
+
+pub(super) async fn make_room(
+    State(control): State<Control>,
+    _: Authorised,
+    Query(room): Query<Room>,
+    request: Parts,
+) -> Result<Json<Value>, Failure> {
+    commands::refuse_other_sites(&request)?;
+    control.admit_to_data(&request).await?;
+    if !control.config.http.restore_enabled {
+        return Err(backup::switched_off("admin.restore.enabled"));
+    }
+    backup::make_room(&control, room.bytes).await?;
+    Ok(Json(json!({ "bytes": room.bytes })))
 }

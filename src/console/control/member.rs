@@ -30,7 +30,13 @@ pub(super) async fn show(State(control): State<Control>, Query(asked): Query<Ask
     let port = |key| replica.host.setting(key).parse::<u16>().ok();
     let admin_ports = control.config.console.members.iter().map(|(id, at)| (id.to_string(), at.to_string().into()));
     let (is_ready, reason) = readiness(replica);
+    let facts =
+        control.machines.replica(|replica, now, _| (replica.ensemble_id(), replica.recovery_points().gauges(now.wall)));
+    let (ensemble, ages) = facts.await?;
     Ok(Json(json!({
+        "ensemble": ensemble.map(|id| id.to_string()),
+        "name": control.config.console.name,
+        "ages": Map::from_iter(ages.map(|(name, seconds)| (name.to_owned(), seconds.into()))),
         "id": member.map(|it| it.me.to_string()),
         "list": member.map(|it| &*it.view),
         "client_port": port("clientPort"),

@@ -18,6 +18,7 @@ mod backup;
 mod backup_source;
 mod commands;
 mod failure;
+mod forgetting;
 mod handover;
 mod jackson;
 mod listener;
@@ -65,6 +66,7 @@ pub struct Control {
     snapshots: rate_limit::RateLimiter,
     restores: rate_limit::RateLimiter,
     readers: Arc<transactions::Readers>,
+    pub(crate) forgetting: Arc<forgetting::Forgetting>,
 }
 
 impl Control {
@@ -99,6 +101,7 @@ pub fn start(
         snapshots: rate_limit::RateLimiter::default(),
         restores: rate_limit::RateLimiter::default(),
         readers: Arc::default(),
+        forgetting: Arc::default(),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()

@@ -47,18 +47,22 @@ pub(super) struct Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.attempts.note(self.has_succeeded, self.began, Instant::now(), self.interval);
+        if !self.interval.is_zero() {
+            self.attempts.note(self.has_succeeded, self.began, Instant::now(), self.interval);
+        }
     }
 }
 
 impl RateLimiter {
-    /// Errors: why the caller has to wait.
+    /// A caller without an interval neither waits for one nor begins one. Errors: why the caller has to wait.
     pub async fn acquire(&self, interval: Duration) -> Result<Permit, String> {
         // The thread that has sent the last byte of a snapshot may need a moment to let go.
         let attempts = timeout(Duration::from_secs(1), self.0.clone().lock_owned()).await;
         let attempts = attempts.map_err(|_| "The same command is still running for another caller")?;
         let began = Instant::now();
-        let Some(seconds) = attempts.next.filter(|next| *next > began).map(|next| (next - began).as_secs() + 1) else {
+        let Some(seconds) =
+            attempts.next.filter(|next| *next > began && !interval.is_zero()).map(|next| (next - began).as_secs() + 1)
+        else {
             return Ok(Permit { attempts, began, interval, has_succeeded: false });
         };
         Err(match attempts.failures {

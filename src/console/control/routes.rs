@@ -45,6 +45,7 @@ pub static ROUTES: &[Route] = &[
     admin("POST", "/end-session", || axum::routing::post(crate::end_session::by_command), "ends the session ?session=0x..., whichever member it uses; for the super user"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
     admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
+    admin("POST", "/backup/room", || axum::routing::post(backup_source::make_room), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs authorization"),
     admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions behind ?after=ZXID; needs authorization"),
 ];
 

@@ -1,7 +1,8 @@
 //! `GET /backup/transactions?after=ZXID`: the committed transactions behind a zxid, for a backup that follows.
 //!
 //! The body has, for each, its length (u32, big-endian) and its record. If these are all that is committed, the header
-//! `time` has this server's clock, and `digest` that of its tree unless more is proposed. Status 409 says that this
+//! `time` has this server's clock, and `digest` that of its tree unless more is proposed.
+//! `ensemble` has its identity. Status 409 says that this
 //! server has not come as far as `after`, and 410 that its journal does not lead on from there.
 //!
 //! The replica only says how far the journal may be read. The files are read on another thread.
@@ -30,7 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::commands::{LongAnswer, refuse_other_sites};
-use super::{Authorised, Control, Failure, aside, backup};
+use super::{Authorised, Control, Failure, aside, backup, forgetting};
 use crate::locked;
 
 /// An answer ends with the record that makes it longer than this.
@@ -78,6 +79,7 @@ struct Readable {
     newest: Zxid,
     digest: Option<i64>,
     time: WallMs,
+    ensemble: Option<String>,
 }
 
 impl Readable {
@@ -101,6 +103,7 @@ impl Readable {
             newest: if committed.counter() == 0 { committed.min(replica.last_logged()) } else { committed },
             digest: (replica.last_proposed() <= committed).then(|| replica.tree().digest()),
             time,
+            ensemble: replica.ensemble_id().map(|id| id.to_string()),
         })
     }
 }
@@ -124,6 +127,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
     let readable =
         control.machines.replica(move |replica, now, _| Readable::behind(after, replica, now.wall)).await??;
     let Readable { journal, through, newest, digest, time, .. } = readable;
+    let ensemble = readable.ensemble.clone().map(|id| ("ensemble", id));
     let (body, last) = match through > after {
         true => {
             let reader = Reader { address, ids: control.identify(&request)?, journal, after };
@@ -131,8 +135,19 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         }
         false => (Bytes::new(), after),
     };
+    let (follows, bounds, records) = (control.take_follower(&request, after), control.history_bounds(), body.clone());
+    if !follows && aside(move || forgetting::shows_forgotten(&records, &bounds)).await {
+        let why = format!("the transactions after zxid {after} change a path of ringkeeper.historyForget [RK2130]");
+        return Err(Failure::new(StatusCode::GONE, why));
+    }
+    if follows || last >= through {
+        control.note_follower(&request, last);
+    }
+    if follows && last >= through {
+        control.machines.replica(move |replica, _, _| replica.recovery_points().followed = Some(time)).await?;
+    }
     let current = [("time", Some(time.0)), ("digest", digest)].into_iter().filter(|_| last >= newest);
-    let headers = current.filter_map(|(name, value)| Some((name, value?.to_string())));
+    let headers = current.filter_map(|(name, value)| Some((name, value?.to_string()))).chain(ensemble);
     Ok((AppendHeaders(headers), body).into_response())
 }
 
@@ -260,7 +275,8 @@ mod tests {
     fn ask(written: &Written, after: i64, through: i64, bookmark: Option<Place>) -> Option<(Vec<i64>, Place)> {
         let (journal, segments) = (written.journal.identity(), written.files.keys().copied().collect());
         let through = Zxid(through);
-        let readable = Readable { journal, segments, through, newest: through, digest: None, time: WallMs(0) };
+        let readable =
+            Readable { journal, segments, through, newest: through, digest: None, time: WallMs(0), ensemble: None };
         let mut read =
             |segment, offset, length, into: &mut Vec<u8>| written.files[&segment].read_at(offset, length, into);
         let (body, last, place) = collect(&readable, Zxid(after), bookmark, &mut read).ok()?;

@@ -3,6 +3,7 @@
 //!
 //! Paths are the server's, without a chroot.
 
+mod compare;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
+pub use compare::{Comparison, Edit, Node, compare};
 use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Zxid, path};
 pub use steps::{Rights, Step, progress, requests};
@@ -101,6 +103,9 @@ pub struct Plan {
     pub warnings: Vec<String>,
 }
 
+/// How many parents are named whose counter goes back.
+const COUNTERS_NAMED: usize = 5;
+
 type ByPath<'a> = BTreeMap<&'a str, &'a Znode>;
 
 /// What turns `now` into `then`. Ephemeral znodes, what is hidden on either side, and `/zookeeper` are never touched.
@@ -112,66 +117,50 @@ pub fn plan<'a>(then: impl Into<Subtree<'a>>, now: impl Into<Subtree<'a>>) -> Pl
         side.znodes.iter().filter(|it| !is_system(&it.path)).map(|it| (it.path.as_str(), it)).collect()
     };
     let (old, live) = (by_path(then), by_path(now));
-    let mut closed: BTreeSet<&str> = then.hidden.iter().chain(now.hidden).map(String::as_str).collect();
-    for path in closed.iter().filter(|it| !is_system(it) && !upwards(it).skip(1).any(|it| closed.contains(it))) {
-        plan.leave(path, Reason::Hidden);
-    }
-    for (path, znode) in &old {
-        if !upwards(path).any(|it| closed.contains(it)) && !plan.bring_back(znode, live.get(path).copied()) {
-            closed.insert(path);
+    let Comparison { edits, mut left_out } = compare(&old, &live, [then.hidden, now.hidden]);
+    let is_unchanged = |path| old.get(path).zip(live.get(path)).is_some_and(|(a, b)| a.stat.mzxid == b.stat.mzxid);
+    left_out.retain(|path, why| !(is_system(path) || *why == Reason::IsEphemeral && is_unchanged(*path)));
+    plan.left_out = left_out.into_iter().map(|(path, why)| (path.to_owned(), why)).collect();
+    plan.differences.extend(edits.into_iter().filter_map(|(path, edit)| match edit {
+        Edit::Create(then) => Some(Difference::Create(then.clone())),
+        Edit::Change { present, wanted, sets_value, sets_acl } => {
+            Some(Difference::Change { now: Box::new(present.clone()), then: wanted.clone(), sets_value, sets_acl })
         }
-    }
-    let mut not_empty: BTreeSet<&str> = now.hidden.iter().filter_map(|it| path::parent(it)).collect();
-    for (path, znode) in live.iter().rev() {
-        let was = old.get(path);
-        if upwards(path).any(|it| closed.contains(it)) || was.is_some_and(|it| !is_ephemeral(it)) {
-            // It stays, or is changed above.
-        } else if is_ephemeral(znode) {
-            if was.is_none_or(|it| it.stat.mzxid != znode.stat.mzxid) {
-                plan.leave(path, Reason::IsEphemeral);
-            }
-        } else if not_empty.contains(path) {
-            plan.leave(path, Reason::NotEmpty);
-        } else if *path != "/" {
-            plan.left_out.remove(*path);
-            plan.differences.push(Difference::Delete((*znode).clone()));
-            continue;
-        }
-        not_empty.extend(path::parent(path));
-    }
+        Edit::Delete(now) => (path != "/").then(|| Difference::Delete(now.clone())),
+    }));
     plan.differences.sort_by(|a, b| a.path().cmp(b.path()));
     plan.warnings = warnings(&plan, &old, &live);
     plan
 }
 
-impl Plan {
-    fn leave(&mut self, path: &str, why: Reason) {
-        self.left_out.insert(path.to_owned(), why);
+impl Node for Znode {
+    fn is_ephemeral(&self) -> bool {
+        is_ephemeral(self)
     }
 
-    /// Returns whether the znode can have children afterwards.
-    fn bring_back(&mut self, then: &Znode, now: Option<&Znode>) -> bool {
-        if is_ephemeral(then) {
-            if !now.is_some_and(is_ephemeral) {
-                self.leave(&then.path, Reason::WasEphemeral);
-            }
-            return true;
-        }
-        match now {
-            Some(now) if is_ephemeral(now) => self.leave(&then.path, Reason::Taken),
-            None if is_redacted(&then.acl) => self.leave(&then.path, Reason::HiddenAcl),
-            None => self.differences.push(Difference::Create(then.clone())),
-            Some(now) => match (then.value != now.value, !is_same_acl(then, now)) {
-                (false, false) => {}
-                // The old value under the new ACL could be read by more clients than ever.
-                (_, true) if is_redacted(&then.acl) => self.leave(&then.path, Reason::HiddenAcl),
-                (sets_value, sets_acl) => {
-                    let (now, then) = (Box::new(now.clone()), then.clone());
-                    self.differences.push(Difference::Change { now, then, sets_value, sets_acl });
-                }
-            },
-        }
-        now.map_or(!is_redacted(&then.acl), |now| !is_ephemeral(now))
+    fn has_value_of(&self, other: &Znode) -> bool {
+        self.value == other.value
+    }
+
+    fn has_acl_of(&self, other: &Znode) -> bool {
+        is_same_acl(self, other)
+    }
+
+    fn is_redacted(&self) -> bool {
+        is_redacted(&self.acl)
+    }
+}
+
+impl Plan {
+    /// Keeps only what brings a missing znode back, and the end of loans that an interrupted undo has left.
+    pub fn only_missing(mut self) -> Plan {
+        self.differences.retain(|difference| match difference {
+            Difference::Create(_) => true,
+            Difference::Change { now, then, sets_value, .. } => !sets_value && steps::is_lent(now, then),
+            Difference::Delete(_) => false,
+        });
+        self.left_out.retain(|_, why| !matches!(why, Reason::IsEphemeral | Reason::NotEmpty));
+        self
     }
 
     /// Differs between two plans if they write anything else, or overwrite anything else. Versions alone do not tell:
@@ -256,8 +245,9 @@ fn warnings(plan: &Plan, old: &ByPath<'_>, live: &ByPath<'_>) -> Vec<String> {
         let family = families.entry(parent).or_default();
         *family = (family.0 + 1, family.1.max(number));
     }
-    let behind = families.into_iter().filter_map(|(parent, (count, highest))| {
-        let next = live.get(parent).map_or(0, counter) + count;
+    let next = |parent: &str| live.get(parent).map_or(0, counter) + families.get(parent).map_or(0, |it| it.0);
+    let behind = families.iter().filter_map(|(parent, (_, highest))| {
+        let next = next(parent);
         highest.filter(|highest| *highest >= next).map(|highest| {
             format!(
                 "{parent} will number its next sequential child {next}, but the child with number {highest} comes back. \
@@ -265,7 +255,20 @@ fn warnings(plan: &Plan, old: &ByPath<'_>, live: &ByPath<'_>) -> Vec<String> {
             )
         })
     });
-    let mut all: Vec<String> = behind.collect();
+    let will_exist =
+        |path: &str| live.contains_key(path) || plan.differences.binary_search_by(|it| it.path().cmp(path)).is_ok();
+    let repeats = old.iter().filter(|(_, then)| counter(then) > 0).filter_map(|(parent, then)| {
+        let (next, reached) = (next(parent), counter(then));
+        let is_named = families.get(parent).is_some_and(|it| it.1 >= Some(next));
+        (next < reached && !is_named && will_exist(parent)).then(|| {
+            format!("{parent} will number its next sequential child {next}, and its counter was at {reached}: sequential names can be given twice.")
+        })
+    });
+    let mut counters = behind.chain(repeats);
+    let mut all = Vec::from_iter(counters.by_ref().take(COUNTERS_NAMED));
+    if let more @ 1.. = counters.count() {
+        all.push(format!("The counters of {more} more parents go back."));
+    }
     if ttls > 0 {
         all.push(format!("The time to live starts anew for each TTL znode that comes back ({ttls})."));
     }

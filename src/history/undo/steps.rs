@@ -2,7 +2,8 @@
 //!
 //! No multi can hold a setACL, and the history shows every state between two writes. So an ACL is narrowed first and
 //! widened last: neither value, nor either list of children, ever lies under the other's ACL. Between them come
-//! creations and values, and then deletions: an undo that stops halfway has lost the least.
+//! creations and values, and then deletions: an undo that stops halfway has lost the least. Only a server that has no room
+//! gets the deletions first.
 //!
 //! An old ACL may forbid the undo itself, as `world:anyone:r` on a parent does. Then the user is lent the missing
 //! permissions, and a last setACL takes them back.
@@ -14,6 +15,7 @@ use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Acl, Id, Perms, path};
 
 use super::{Difference, Plan, acl_of, kind, upwards};
+use crate::answers::Znode;
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Step {
@@ -93,6 +95,14 @@ impl Rights<'_> {
     }
 }
 
+/// Whether an undo has created `now` from `then` with a loan, and has not taken that back.
+pub(super) fn is_lent(now: &Znode, then: &Znode) -> bool {
+    let lent = Perms::READ | Perms::ADMIN | Perms::CREATE;
+    let extra =
+        now.acl.strip_prefix(&then.acl[..]).filter(|_| now.stat.aversion == 0 && now.stat.czxid != then.stat.czxid);
+    extra.is_some_and(|extra| extra.iter().all(|it| it.perms == lent))
+}
+
 /// What `list` is sure to grant `id`.
 fn granted(list: &[Acl], id: &Id) -> i32 {
     list.iter().filter(|it| it.id == *id || it.id.scheme == "world").fold(0, |all, it| all | it.perms)
@@ -113,6 +123,25 @@ fn common(one: &[Acl], other: &[Acl]) -> Vec<Acl> {
 }
 
 impl Plan {
+    /// For a server that is at its memory limit or a quota: moves deletions and shorter values to the front of the steps that
+    /// are left. Returns whether the order has changed.
+    pub fn free_room_first(&self, left: &mut [Step]) -> bool {
+        let frees = |step: &Step| {
+            let at = self.differences.binary_search_by(|it| it.path().cmp(step.path()));
+            match (step, at.map(|at| &self.differences[at])) {
+                (Step::Set { .. }, Ok(Difference::Change { now, then, .. })) => {
+                    then.stat.data_length < now.stat.data_length
+                }
+                (step, _) => matches!(step, Step::Delete { .. }),
+            }
+        };
+        // No write may overtake the narrowing of an ACL.
+        let writes = left.iter().take_while(|step| !matches!(step, Step::SetAcl { .. })).count();
+        let is_sorted = left[..writes].is_sorted_by_key(|step| !frees(step));
+        left[..writes].sort_by_cached_key(|step| !frees(step));
+        !is_sorted
+    }
+
     /// For a user who may do everything.
     pub fn steps(&self) -> Vec<Step> {
         self.steps_for(&Rights { ids: &[], may: &|_, _| true })

@@ -270,3 +270,18 @@ fn a_past_that_lacks_an_older_znode_is_of_another_tree() {
         [false, false, false, true, true]
     );
 }
+
+#[test]
+fn an_empty_parent_that_has_given_numbers_is_named() {
+    let ids = Znode { stat: Stat { cversion: 98, ..Stat::default() }, ..znode("/ids", "") };
+    assert!(plan(&[ids][..], Subtree::default()).warnings[0].contains("child 0, and its counter was at 49"));
+}
+
+#[test]
+fn only_missing_znodes_come_back_and_an_old_loan_ends() {
+    let then = [guarded("/a", "world", "anyone", Perms::READ), znode("/a/x", "1"), znode("/a/y", "")];
+    let Step::Create { acl, .. } = as_a_stranger(&plan(&then[..], Subtree::default())).remove(0) else { panic!() };
+    let lent = Znode { acl, stat: Stat { czxid: Zxid(9), ..Stat::default() }, ..znode("/a", "") };
+    let now = [lent, znode("/a/new", ""), znode("/a/x", "2")];
+    assert_eq!(words(&plan(&then[..], &now[..]).only_missing().steps()), ["setACL /a", "create /a/y"]);
+}

@@ -3,11 +3,11 @@
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::Frozen;
 use ringkeeper_state::tree::{Tree, looks_like_ttl};
-use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::base::{Epoch, Now, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
 
-use super::core::Restore;
+use super::core::{RecoveryPoints, Restore};
 use super::{Effects, Replica, State};
 
 /// Zxids never go back, so a backup with a later epoch would leave an ensemble too few of them.
@@ -21,7 +21,64 @@ pub struct SnapshotTicket {
     is_for_disk: bool,
 }
 
+/// How large a backup this server can take.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreLimits {
+    pub tree_bytes: u64,
+    /// For [`Tree::weight`].
+    pub indexes: u64,
+    /// The length of a backup that fits the disk, if old files are purged for it.
+    pub disk_bytes: u64,
+}
+
+impl RestoreLimits {
+    /// Errors: why a tree of this weight does not fit, and what to do.
+    pub fn check_memory(&self, weight: u64) -> Result<(), String> {
+        if weight <= self.tree_bytes {
+            return Ok(());
+        }
+        Err(format!(
+            "the backup needs at least {} MiB of memory, and the tree may take {}: give the server more memory, or raise \
+             ringkeeper.treeMemoryMb",
+            weight.div_ceil(1 << 20),
+            self.tree_bytes >> 20
+        ))
+    }
+
+    /// Errors: why a backup of this length does not fit, and what to do.
+    pub fn check_disk(&self, bytes: u64) -> Result<(), String> {
+        if bytes <= self.disk_bytes {
+            return Ok(());
+        }
+        Err(format!(
+            "the backup needs {} MiB in dataDir, and the server can make room for {}: free some space",
+            bytes.div_ceil(1 << 20),
+            self.disk_bytes >> 20
+        ))
+    }
+}
+
 impl Replica {
+    #[doc(hidden)]
+    pub fn restore_limits(&self) -> RestoreLimits {
+        let (tree_bytes, indexes) = self.core.tree_limit();
+        RestoreLimits { tree_bytes, indexes, disk_bytes: self.core.backup_bytes_max()[1] }
+    }
+
+    /// Purges for a backup of this length. Returns whether it fits already. Errors: it never will, and nothing is purged.
+    #[doc(hidden)]
+    pub fn make_room_for_backup(&mut self, bytes: u64, now: Now) -> Result<bool, String> {
+        self.restore_limits().check_disk(bytes)?;
+        self.core.want_room(bytes, now);
+        Ok(bytes <= self.core.backup_bytes_max()[0])
+    }
+
+    /// The times that the driver keeps for the gauges of backups and of the history.
+    #[doc(hidden)]
+    pub fn recovery_points(&mut self) -> &mut RecoveryPoints {
+        &mut self.core.telemetry.recovery_points
+    }
+
     /// The state with every proposal in it. Nobody may see it before [`Replica::snapshot_outcome`] says so. A snapshot
     /// goes to this server's disk, too.
     pub fn take_snapshot(&mut self) -> (Frozen, SnapshotTicket) {

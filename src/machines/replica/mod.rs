@@ -32,9 +32,9 @@ mod tests;
 mod writers;
 
 use core::Core;
-pub use core::{StartTimes, TreeLimit};
+pub use core::{RecoveryPoints, StartTimes, TreeLimit};
 
-pub use backup::SnapshotTicket;
+pub use backup::{RestoreLimits, SnapshotTicket};
 pub use boot::{Booted, boot};
 pub use effects::{Effects, Halt, Reload};
 pub use end_session::Ending;
@@ -209,7 +209,16 @@ impl Replica {
     /// Once, before any news: the identity on a member's disk, and one for the case that it founds the ensemble.
     #[doc(hidden)]
     pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
-        self.member.iter_mut().for_each(|member| member.on_identity(kept, fresh));
+        match &mut self.member {
+            Some(member) => member.on_identity(kept, fresh),
+            None => self.core.telemetry.standalone_identity = kept,
+        }
+    }
+
+    /// The agreed identity of the data, also on a standalone server.
+    #[doc(hidden)]
+    pub fn ensemble_id(&self) -> Option<EnsembleId> {
+        self.identity().or(self.core.telemetry.standalone_identity)?.agreed()
     }
 
     /// A member's identity, for the driver to keep.

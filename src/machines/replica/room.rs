@@ -36,6 +36,8 @@ pub struct RoomOrder {
     pub discards_on: [bool; 2],
     /// All replaced histories but the newest few.
     pub bounds_replaced: bool,
+    /// The files that only hold the past from before a synchronization.
+    pub drops_earlier: bool,
 }
 
 /// Unlike every other failure of a disk, a lack of room is not final: nothing of the file counts, and it can be made
@@ -109,6 +111,23 @@ impl Room {
                 _ => Level::Ample,
             }
         })
+    }
+
+    /// The room after one more share is used.
+    pub fn less_a_share(mut self) -> Room {
+        for volume in &mut self.volumes {
+            let used = volume.share().min(volume.free);
+            (volume.free, volume.own) = (volume.free - used, volume.own + used);
+            volume.free_files = volume.free_files.saturating_sub(FILES_SHORT);
+        }
+        self
+    }
+
+    /// The longest snapshot of a new history that fits beside a segment, once so many bytes are freed.
+    pub fn snapshot_bytes_max(&self, segment_bytes: u64, freed: u64) -> u64 {
+        let volume = &self.volumes[DATA];
+        let beside = if self.is_shared { segment_bytes + volume.share() / 2 } else { 0 };
+        (volume.free + freed).saturating_sub(beside)
     }
 
     /// How many bytes may wait for the journal. A snapshot frees nothing before all that it shows has found room there,

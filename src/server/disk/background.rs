@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
-use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId};
+use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId, Succession};
 use ringkeeper_wire::base::Zxid;
 
 use super::bulk::{Bulk, Job, Lane, Port};
@@ -26,6 +26,7 @@ use crate::executor::wake::Wake;
 pub enum BackgroundTask {
     Effect(DiskEffect),
     Measure(RoomOrder),
+    KeepPast(Succession),
 }
 
 pub type BackgroundDisk = Port<BackgroundTask, DiskNews>;
@@ -45,6 +46,7 @@ pub fn add(
         while let Some(task) = lane.idle(tasks.recv()).await {
             match task {
                 BackgroundTask::Measure(order) => meter = worker.measure(meter, order).await,
+                BackgroundTask::KeepPast(it) => worker.with_names(move |dirs| super::earlier::keep(dirs, it)).await,
                 BackgroundTask::Effect(effect) => {
                     meter.on_files_changed();
                     worker.carry_out(effect).await;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_machines::replica::{ReloadOrder, ReloadResult};
-use ringkeeper_state::journal::{DiskEffect, DiskNews};
+use ringkeeper_state::journal::{DiskEffect, DiskNews, Succession};
 use ringkeeper_wire::base::Zxid;
 
 use super::background::{self, BackgroundDisk, BackgroundTask};
@@ -105,6 +105,10 @@ impl DiskPort {
                 self.background.submit(BackgroundTask::Effect(task));
             }
         }
+    }
+
+    pub fn keep_past(&self, succession: Succession) {
+        self.background.submit(BackgroundTask::KeepPast(succession));
     }
 
     pub fn measure(&self, order: RoomOrder) {

@@ -28,6 +28,7 @@ pub mod bulk;
 mod bulk_file;
 pub mod direct_read;
 pub mod dynamic_config;
+mod earlier;
 pub mod effects;
 pub mod epochs;
 pub mod files;

@@ -94,6 +94,10 @@ impl SpaceMeter {
             let surplus = all.iter().filter(|it| it.is_replaced).count().saturating_sub(REPLACED_KEPT);
             doomed.extend(all.drain(..surplus).map(|it| (it, "newer ones are kept")));
         }
+        if order.drops_earlier {
+            let paths = self.dirs.history_files().earlier_folders();
+            doomed.push((SetAside { paths, is_replaced: false }, "the disk is running out of room"));
+        }
         let helps = |it: &SetAside| self.folders().iter().zip(order.discards_on).any(|(at, on)| on && it.lies_in(at));
         doomed.extend(all.into_iter().find(helps).map(|it| (it, "the disk is short of room")));
         for (path, why) in doomed.iter().flat_map(|(it, why)| it.paths.iter().map(move |path| (path, why))) {

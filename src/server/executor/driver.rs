@@ -442,6 +442,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             peers.carry_out(&mut self.replica_out.peer, &self.engine.poller, now);
             peers.flush();
         }
+        if let Some(succession) = replica.machine.take_succession() {
+            replica.disk.keep_past(succession);
+        }
         for effect in self.replica_out.disk.drain(..) {
             replica.disk.submit(effect);
         }

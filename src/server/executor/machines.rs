@@ -11,7 +11,7 @@ use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
-use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
+use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId, Succession};
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_state::writers::Unsaved;
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
@@ -117,6 +117,10 @@ pub trait ReplicaMachine: Send + 'static {
         None
     }
     #[doc(hidden)]
+    fn take_succession(&mut self) -> Option<Succession> {
+        None
+    }
+    #[doc(hidden)]
     fn note_writers(&mut self, _now: Now) {}
     #[doc(hidden)]
     fn take_writer_notes(&mut self, _is_lost: bool) -> Option<Unsaved> {
@@ -216,6 +220,9 @@ impl ReplicaMachine for replica::Replica {
     }
     fn take_room_order(&mut self) -> Option<RoomOrder> {
         self.take_room_order()
+    }
+    fn take_succession(&mut self) -> Option<Succession> {
+        self.take_succession()
     }
     fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {
         self.on_keys(kept, fresh);

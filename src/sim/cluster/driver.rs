@@ -146,6 +146,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), String> {
+        self.keep_past(member, &out.disk);
         for effect in out.disk {
             self.disk_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
             if !self.members[member].count_effect() {

@@ -121,13 +121,21 @@ impl<M: Machine> Cluster<M> {
         })
     }
 
+    pub(super) fn clear_disks(&mut self) {
+        for (at, member) in self.members.iter_mut().enumerate() {
+            if std::mem::take(&mut member.filled_until) > 0 || self.plan.disk_bytes.is_some() {
+                self.past.seen_full.insert(at);
+            }
+        }
+    }
+
     /// Deletes the other programs' files. Service must return on the small disks; only then they are enlarged, because
     /// a member that waits for room would break the stricter checks of the liveness phase.
     pub(super) fn must_find_room(&mut self) -> Result<(), String> {
         if self.plan.disk_bytes.is_none() && !self.plan.filled_disks {
             return Ok(());
         }
-        self.members.iter_mut().for_each(|member| member.filled_until = 0);
+        self.clear_disks();
         self.must_serve()?;
         (self.plan.disk_bytes, self.plan.disk_files) = (None, None);
         self.run_until(self.now + RETRY_PAUSE_MAX_US)

@@ -3,13 +3,15 @@
 //! They have random numbers of their own, and change nothing. Only in one run of eight does the purge spare files.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Deref;
+use std::rc::Rc;
 
-use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed};
-use ringkeeper_state::journal::SegmentId;
+use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed, earlier};
+use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId};
 use ringkeeper_state::snapshot;
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{WallMs, Zxid};
 
 use super::Sabotage;
 use super::machine::Machine;
@@ -20,12 +22,21 @@ use crate::rng::Rng;
 
 /// How many of a member's ticks in a thousand have questions.
 const ASKS_PER_MILLE: u64 = 12;
+const SWEEPS_PER_MILLE: u64 = 3;
 
 pub struct PastChecker {
     rng: Rng,
     pub(super) asks_per_mille: u64,
-    /// The folder `history` of each member. It outlives every fault of the disk, so its files get out of date.
-    folders: BTreeMap<usize, RefCell<BTreeMap<String, Vec<u8>>>>,
+    /// The folders `history` and `earlier` of each member. They outlive every fault of the disk, so their files get out of date.
+    folders: BTreeMap<usize, RefCell<BTreeMap<String, Shared>>>,
+    /// The members whose earlier files may be damaged.
+    kept_damage: BTreeSet<usize>,
+    /// The members whose disk has been small or full. They learn late that it is so no more.
+    pub(super) seen_full: BTreeSet<usize>,
+    /// What each member has last noted as committed.
+    noted: BTreeMap<usize, Reach>,
+    /// The floor of a member's next journal, and the state that its history must then still reach.
+    due: BTreeMap<usize, (SegmentId, Zxid)>,
     /// The oldest snapshot that each member was last told to spare, with its life and its journal then.
     spared: BTreeMap<usize, (u32, u64, Zxid)>,
 }
@@ -37,18 +48,24 @@ impl PastChecker {
             asks_per_mille: ASKS_PER_MILLE,
             folders: BTreeMap::new(),
             spared: BTreeMap::new(),
+            noted: BTreeMap::new(),
+            kept_damage: BTreeSet::new(),
+            seen_full: BTreeSet::new(),
+            due: BTreeMap::new(),
         }
     }
 }
 
 struct MemberFiles<'a> {
     disk: &'a Disk,
-    history: &'a RefCell<BTreeMap<String, Vec<u8>>>,
+    history: &'a RefCell<BTreeMap<String, Shared>>,
 }
 
-struct Borrowed<'a>(&'a [u8]);
+type Shared = Rc<[u8]>;
 
-impl Stored for Borrowed<'_> {
+struct Borrowed<T>(T);
+
+impl<T: Deref<Target = [u8]>> Stored for Borrowed<T> {
     fn length(&self) -> io::Result<u64> {
         Ok(self.0.len() as u64)
     }
@@ -65,27 +82,29 @@ impl Files for MemberFiles<'_> {
         Ok(match folder {
             Folder::Snapshots => self.disk.snapshot_zxids().into_iter().map(snapshot::file_name).collect(),
             Folder::Journal => self.disk.segment_ids().into_iter().map(SegmentId::file_name).collect(),
-            Folder::History => self.history.borrow().keys().cloned().collect(),
+            _ => self.history.borrow().keys().cloned().collect(),
         })
     }
 
     fn open(&self, folder: Folder, name: &str) -> io::Result<Box<dyn Stored + '_>> {
         let open = || -> Option<Box<dyn Stored + '_>> {
             Some(match folder {
-                Folder::Snapshots => Box::new(Borrowed(self.disk.snapshot(snapshot::zxid_of_file_name(name)?)?)),
-                Folder::Journal => Box::new(Borrowed(self.disk.segment(SegmentId::from_file_name(name)?)?)),
-                Folder::History => Box::new(self.history.borrow().get(name)?.clone()),
+                Folder::Snapshots => {
+                    Box::new(Borrowed(self.disk.snapshot(snapshot::zxid_of_file_name(name)?)?.clone()))
+                }
+                Folder::Journal => Box::new(Borrowed(self.disk.segment(SegmentId::from_file_name(name)?)?.as_slice())),
+                _ => Box::new(Borrowed(self.history.borrow().get(name)?.clone())),
             })
         };
         open().ok_or(io::ErrorKind::NotFound.into())
     }
 
     fn put(&self, name: &str, bytes: &[u8]) -> bool {
-        self.history.borrow_mut().insert(name.to_owned(), bytes.to_vec());
+        self.history.borrow_mut().insert(name.to_owned(), bytes.into());
         true
     }
 
-    fn remove(&self, name: &str) {
+    fn remove(&self, _: Folder, name: &str) {
         self.history.borrow_mut().remove(name);
     }
 }
@@ -95,7 +114,59 @@ fn draw_bounds(rng: &mut Rng) -> Bounds {
     Bounds { age_ms, bytes: if rng.chance(300) { 1 + rng.below(400_000) } else { u64::MAX }, ..Bounds::NONE }
 }
 
+/// Deleted files come back after a power cut, in any order.
+fn has_holes(disk: &Disk, floor: SegmentId) -> bool {
+    disk.segment_ids().windows(2).any(|pair| pair[0] >= floor && pair[1].0 != pair[0].0 + 1)
+        || disk.snapshot_zxids().into_iter().any(|zxid| !disk.is_whole(zxid))
+}
+
+/// A synchronization has not shortened the history, nor does the sweep without bounds.
+fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(), String> {
+    let (Some(due), bounds) = (due, Bounds::NONE) else { return Ok(()) };
+    let source = Source::new(files, reach, &bounds, WallMs(0));
+    match source.drop_unneeded(&earlier::list(files)).and_then(|()| source.start()) {
+        Ok((start, _)) if start <= due => Ok(()),
+        start => Err(format!("the history began at {due} before a synchronization, and now at {start:?}")),
+    }
+}
+
 impl<M: Machine> Cluster<M> {
+    /// What a driver does before the disk effects of a new history.
+    pub(super) fn keep_past(&mut self, member: usize, effects: &[DiskEffect]) {
+        let (this, past) = (&mut self.members[member], &mut self.past);
+        let Some(succession) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_succession()) else {
+            return;
+        };
+        let files = MemberFiles { disk: &this.disk, history: past.folders.entry(member).or_default() };
+        if this.flip.is_some()
+            || !this.corruptions.is_empty()
+            || succession.earlier.is_some_and(|it| has_holes(&this.disk, it.floor))
+        {
+            past.kept_damage.insert(member);
+        }
+        let has_room = (this.filled_until, self.plan.disk_bytes, self.plan.disk_files) == (0, None, None)
+            && !past.seen_full.contains(&member);
+        let is_whole = self.summary.damaged_disks + self.summary.lost_disks == 0 && !this.file_faults.is_damaged;
+        let is_continued = !effects.iter().any(|it| matches!(it, DiskEffect::SetAsideHistory { .. }));
+        let noted = past
+            .noted
+            .remove(&member)
+            .filter(|it| has_room && is_whole && is_continued && this.disk.heads().all(|head| head.floor <= it.floor));
+        let has_journal =
+            |reach: &Reach| this.disk.heads().any(|it| it.floor == reach.floor && it.zxid < reach.through);
+        let start =
+            noted.filter(has_journal).and_then(|it| Source::new(&files, it, &Bounds::NONE, WallMs(0)).start().ok());
+        past.due.remove(&member);
+        past.due.extend(start.map(|(zxid, _)| (member, (succession.floor, zxid))));
+        if let Ok(Some(kept)) = earlier::prepare(&files, succession) {
+            let snapshots =
+                kept.snapshots.iter().filter_map(|it| Some((snapshot::file_name(*it), &this.disk.snapshot(*it)?[..])));
+            let segments = kept.segments.iter().filter_map(|it| Some((it.file_name(), &this.disk.segment(*it)?[..])));
+            snapshots.chain(segments).for_each(|(name, bytes)| _ = files.put(&name, bytes));
+            files.put(&earlier::note_name(succession.floor), &kept.note);
+        }
+    }
+
     /// What a server's thread `history` does at each of its ticks, and now and then a user's questions.
     pub(super) fn tend_history(&mut self, member: usize) -> Result<(), String> {
         // Other sabotages are to be found by their own checks.
@@ -130,6 +201,16 @@ impl<M: Machine> Cluster<M> {
         let claimed = if self.options.sabotage.is_some() { Some(standing.durable.through) } else { standing.committed };
         let Some(reach) = committed::part_of(&files, standing.durable, claimed) else { return Ok(()) };
         committed::write(&files, reach);
+        past.noted.insert(member, reach);
+        let due = past
+            .due
+            .remove(&member)
+            .filter(|(floor, _)| *floor == reach.floor && !is_harmed && self.summary.lost_disks == 0);
+        check_reach(&files, standing.durable, due.map(|it| it.1))
+            .map_err(|why| format!("member {member}: {why} (invariant 64)"))?;
+        if rng.chance(SWEEPS_PER_MILLE) && !self.plan.is_scripted {
+            let _ = Source::new(&files, standing.durable, &bounds, now).drop_unneeded(&earlier::list(&files));
+        }
         let is_model_behind =
             reach.through.0 > self.history.committed() && self.history.may_be_committed(reach.through.0);
         if is_model_behind || !rng.chance(past.asks_per_mille) {
@@ -137,15 +218,14 @@ impl<M: Machine> Cluster<M> {
         }
         let mut source = Source::new(&files, reach, &bounds, now);
         source.block_bytes = 1 << rng.below(12);
-        let segments = this.disk.segment_ids();
         let may_be_damaged = is_harmed
+            || past.kept_damage.contains(&member)
             || this.flip.is_some()
             || !this.corruptions.is_empty()
-            // Deleted files come back after a power cut, in any order.
-            || segments.windows(2).any(|pair| pair[0] >= reach.floor && pair[1].0 != pair[0].0 + 1)
-            || this.disk.snapshot_zxids().into_iter().any(|zxid| !this.disk.is_whole(zxid));
+            || has_holes(&this.disk, reach.floor);
         let (model, tree) = (&self.history.commits.model, replica.tree());
         let is_excused = |error: &Error| match error {
+            Error::Damaged(gap) if gap.file.is_none() => true,
             Error::Damaged(_) | Error::NoSnapshot(_) => may_be_damaged,
             Error::Empty => {
                 may_be_damaged || !this.disk.heads().any(|it| it.floor == reach.floor && it.zxid <= reach.through)

@@ -24,7 +24,7 @@ mod writer;
 #[cfg(any(test, feature = "testing"))]
 pub mod written;
 
-pub use reach::{Reach, Spared, Standing};
+pub use reach::{Reach, Spared, Standing, Succession};
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, identity_in, peek_records, record_zxid};
 use ringkeeper_wire::base::Zxid;
 pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};

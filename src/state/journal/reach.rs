@@ -23,7 +23,7 @@ pub struct Standing {
     pub committed: Option<Zxid>,
     /// The one that is being written.
     pub segment: SegmentId,
-    /// The disk has little room, so nothing is kept for the history.
+    /// The disk is short of room and has no old snapshots left to give, so nothing is kept for the history.
     pub is_short: bool,
     /// A purge waits for [`Spared`]. It keeps so many of the newest snapshots in any case.
     pub purge_retains: Option<usize>,
@@ -36,4 +36,13 @@ pub struct Spared {
     pub snapshots: Vec<Zxid>,
     /// Newer ones were not considered, and stay, too.
     pub seen: Zxid,
+}
+
+/// A new history is about to replace the one on disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Succession {
+    /// The new history's.
+    pub floor: SegmentId,
+    /// The old history, if its committed part is to stay readable.
+    pub earlier: Option<Reach>,
 }

@@ -19,12 +19,14 @@
 mod format;
 mod items;
 mod nodes;
+mod provenance;
 mod read;
 pub mod stream;
 mod stream_read;
 mod write;
 
 pub use nodes::{Decoded, Decoder, NodeChunk};
+pub use provenance::Provenance;
 pub use read::{Check, Loaded, SnapshotError, check, check_named, load, load_with, read_head, scan};
 use ringkeeper_wire::base::Zxid;
 pub use stream::{Frozen, StreamChunks};

@@ -7,6 +7,7 @@ use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::jute::decode_utf8;
 use ringkeeper_wire::codec::partial::{Lack, Partial};
 
+use super::Provenance;
 use super::read::{Loaded, SnapshotError};
 use super::stream::{END_PATH, OPEN_ACL_ID, SIGNATURE};
 use crate::journal::SegmentId;
@@ -27,6 +28,7 @@ pub struct StreamReader {
     /// as such.
     open_ids: BTreeSet<i64>,
     znode_count: u64,
+    provenance: Option<Provenance>,
     field_bytes_max: usize,
     is_signed: bool,
     /// The first bytes of an incomplete item, and how many bytes are needed before reading it can go on.
@@ -58,6 +60,7 @@ impl StreamReader {
             sessions: Vec::new(),
             open_ids: BTreeSet::new(),
             znode_count: 0,
+            provenance: None,
             field_bytes_max,
             is_signed: true,
             pending: Vec::new(),
@@ -130,6 +133,17 @@ impl StreamReader {
         self.znode_count
     }
 
+    #[doc(hidden)]
+    pub fn provenance(&self) -> Provenance {
+        self.provenance.clone().unwrap_or_default()
+    }
+
+    /// [`Tree::weight`] of what was read so far.
+    #[doc(hidden)]
+    pub fn weight(&self, indexes: u64) -> u64 {
+        self.loader.weight(indexes)
+    }
+
     /// Returns the state. `zxid` is the one in the SNAP packet, `wall` is the time now. The cost grows with the size of
     /// the tree.
     ///
@@ -176,6 +190,7 @@ impl StreamReader {
             StreamPart::AclEntries { acls, id, entries: 0, list } => {
                 let (acls, id, list) = (*acls, *id, std::mem::take(list));
                 self.stage = StreamPart::Acls(acls);
+                self.provenance = Provenance::of_list(&list).or(self.provenance.take());
                 if *list == OPEN_ACL {
                     self.open_ids.insert(id);
                 } else {

@@ -30,6 +30,12 @@ pub(super) struct AclTable {
     sealed: AclList,
     /// The memory of all lists.
     bytes: u64,
+    /// The length of all lists in a snapshot.
+    stored_bytes: u64,
+}
+
+fn stored_bytes(list: &[Acl]) -> u64 {
+    12 + list.iter().map(|it| (12 + it.id.scheme.len() + it.id.id.len()) as u64).sum::<u64>()
 }
 
 impl AclTable {
@@ -42,11 +48,16 @@ impl AclTable {
             open: open_acl(),
             sealed: [Acl { perms: 0, id: Id::new("world", "anyone") }].into(),
             bytes: 0,
+            stored_bytes: 0,
         }
     }
 
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    pub fn stored_bytes(&self) -> u64 {
+        self.stored_bytes
     }
 
     pub fn list_count(&self) -> u64 {
@@ -109,6 +120,7 @@ impl AclTable {
                 let list = entry.list.clone();
                 if self.entries.insert(id, entry).is_none() {
                     self.bytes += weight::of_list(&list);
+                    self.stored_bytes += stored_bytes(&list);
                 }
                 let list_of = |id: &AclId| &self.entries[id].list;
                 let hash = |id: &AclId| self.hash.of(&**list_of(id));
@@ -120,6 +132,7 @@ impl AclTable {
             None => {
                 if let Some(entry) = self.entries.remove(&id) {
                     self.bytes -= weight::of_list(&entry.list);
+                    self.stored_bytes -= stored_bytes(&entry.list);
                     // Two ids may carry the same list (an imported table); the other one keeps the name.
                     if let Ok(place) = self.ids.find_entry(self.hash.of(&*entry.list), |other| *other == id) {
                         place.remove();

@@ -59,6 +59,10 @@ impl Tree {
 }
 
 impl TreeLoader {
+    pub(crate) fn weight(&self, indexes: u64) -> u64 {
+        self.tree.weight(indexes)
+    }
+
     /// One list of the ACL table. The open list needs none.
     pub fn acl(&mut self, id: AclId, list: AclList) {
         if id != AclId::OPEN {

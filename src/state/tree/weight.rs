@@ -41,6 +41,12 @@ impl Tree {
         self.bytes + znodes * ZNODE_BYTES + self.acls.bytes() + index * indexes
     }
 
+    /// About how long the ACL lists are in a snapshot.
+    #[doc(hidden)]
+    pub fn stored_acl_bytes(&self) -> u64 {
+        self.acls.stored_bytes()
+    }
+
     /// The most weight that one operation adds whose record has `record_bytes`. It may rewrite the usage of a quota,
     /// too.
     #[doc(hidden)]

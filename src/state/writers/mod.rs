@@ -185,6 +185,11 @@ impl Writers {
     /// Adds the content of the next file, the oldest first. It counts up to its first damage, and returns whether there
     /// is none.
     pub fn add(&mut self, file: &[u8]) -> bool {
+        self.add_some(file, |_| true)
+    }
+
+    /// As [`Writers::add`], but only the notes of some sessions take memory.
+    pub fn add_some(&mut self, file: &[u8], is_wanted: impl Fn(SessionId) -> bool) -> bool {
         let Some(mut rest) = file.strip_prefix(HEADER) else { return false };
         let mut open: Option<Run> = None;
         while let Some((record, length)) = Record::first(rest) {
@@ -196,6 +201,7 @@ impl Writers {
                     self.runs.iter_mut().for_each(|run| run.through = run.through.min(last));
                 }
                 (Record::Through(zxid), Some(run)) => run.through = run.through.max(zxid),
+                (Record::Note { session, .. }, _) if !is_wanted(session) => {}
                 (Record::Note { session, from, writer }, Some(run)) => {
                     run.notes.push(((session, from), self.described.len()..self.described.len() + writer.len()));
                     self.described.extend_from_slice(writer);

@@ -7,8 +7,9 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::Path;
 
 use ringkeeper_convert::backup::{Backup, load};
+use ringkeeper_history::answers::Znode;
 use ringkeeper_state::mail::Changes;
-use ringkeeper_state::snapshot::Frozen;
+use ringkeeper_state::snapshot::{Frozen, Provenance};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
@@ -26,6 +27,7 @@ pub struct Contents {
     pub time: Option<WallMs>,
     /// The server's digest for the snapshot that was loaded, if it has one.
     pub promised: Option<i64>,
+    pub ensemble: Provenance,
 }
 
 impl Contents {
@@ -49,8 +51,8 @@ impl Contents {
         if source.fill_buf().map_err(at(name))?.is_empty() {
             return Err(format!("{} is empty", name.display()));
         }
-        let Backup { tree, sessions, zxid, digest } = load(source, name).map_err(|why| why.to_string())?;
-        Ok(Contents { tree, sessions, zxid, time: None, promised: digest })
+        let Backup { tree, sessions, zxid, digest, provenance } = load(source, name).map_err(|why| why.to_string())?;
+        Ok(Contents { tree, sessions, zxid, time: None, promised: digest, ensemble: provenance })
     }
 
     /// Errors: the tree that was just loaded is not the one that the server had.
@@ -87,7 +89,8 @@ impl Contents {
 
     /// Encodes the state as a snapshot. Errors: those of `write`.
     pub fn write(&self, mut write: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-        let state = Frozen::new(&self.tree, self.sessions.iter().map(|(id, timeout)| (*id, *timeout)), self.zxid);
+        let mut state = Frozen::new(&self.tree, self.sessions.iter().map(|(id, timeout)| (*id, *timeout)), self.zxid);
+        self.ensemble.add_to(&mut state, &self.tree);
         let mut failed = |bytes: &[u8]| {
             write(bytes).map_err(|error| ringkeeper_convert::ConvertError::Io { path: Default::default(), error })
         };
@@ -95,6 +98,34 @@ impl Contents {
             ringkeeper_convert::ConvertError::Io { error, .. } => error,
             other => io::Error::other(other),
         })
+    }
+
+    /// The length of the snapshot.
+    pub fn bytes(&self) -> u64 {
+        let mut bytes = 0;
+        let counted = self.write(|piece| {
+            bytes += piece.len() as u64;
+            Ok(())
+        });
+        counted.expect("counting does not fail");
+        bytes
+    }
+
+    /// `top` and so many levels below it, parents first. Empty if it does not exist.
+    pub fn subtree(&self, top: &str, depth: Option<u32>) -> Vec<Znode> {
+        let (mut left, mut znodes) = (vec![(top.to_owned(), 0)], Vec::new());
+        while let Some((path, level)) = left.pop()
+            && let Some(node) = self.tree.get(&path)
+        {
+            if Some(level) != depth {
+                left.extend(
+                    self.tree.children(&node).map(|name| (format!("{}/{name}", path.trim_end_matches('/')), level + 1)),
+                );
+            }
+            let (value, acl) = (node.data().map(|data| data.to_vec().into()), node.acl().to_vec());
+            znodes.push(Znode { path, value, acl, stat: node.stat(), stored_owner: node.znode().owner() });
+        }
+        znodes
     }
 
     /// `zxid 0x1f (2026-12-25T03:47:58.123Z)`.

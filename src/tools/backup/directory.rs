@@ -83,7 +83,7 @@ impl Part<'_> {
         [self.snapshot(), self.log()].iter().flat_map(fs::metadata).map(|found| found.len()).sum()
     }
 
-    fn open(&self) -> Result<LogReader<BufReader<Metered<File>>>, String> {
+    pub fn open(&self) -> Result<LogReader<BufReader<Metered<File>>>, String> {
         let path = self.log();
         let file = File::open(&path).map_err(at(&path))?;
         let meter = Meter::new(format!("reading {}", path.display()), file.metadata().ok().map(|it| it.len()));
@@ -174,7 +174,7 @@ impl Start {
         format!("zxid {} ({})", self.zxid, utc(self.time))
     }
 
-    fn is_at_or_before(&self, moment: Moment) -> bool {
+    pub fn is_at_or_before(&self, moment: Moment) -> bool {
         match moment {
             Moment::Time(time) => self.time <= time,
             Moment::Zxid(zxid) => self.zxid <= zxid,

@@ -10,17 +10,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringkeeper_client::http::Transfer;
+use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
 
 use super::contents::Contents;
 use super::directory::{Part, numbered};
 use super::log::{Flaw, Frame, Start, entries};
-use super::members::{Member, Members, Product};
+use super::members::{Member, Members, Product, Roll};
 use super::save::{self, Fault, Output};
 use super::{at, is_standard, note};
 use crate::operate::records::utc;
-use crate::shell::text::{parse_duration, parse_size};
+use crate::shell::text::{parse_duration, parse_size, span};
 
 const POLL: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -28,6 +29,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const DOUBT: Duration = Duration::from_secs(10);
 /// A trouble that lasts is said again after this long.
 const REMINDER: Duration = Duration::from_secs(60);
+/// Refusals do not pass by waiting, unless somebody is just replacing a certificate or a password.
+const REFUSALS: [&str; 5] = ["TLS with", "wants TLS", "certificate", "login has failed", "switched off"];
+const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// The log of a small tree grows to this length before the next snapshot.
 const LOG_BYTES: u64 = 64 << 20;
 /// An answer has some megabytes, and one more record.
@@ -46,6 +50,10 @@ pub struct FollowArgs {
     /// With --follow: above this size the oldest files go sooner
     #[arg(long, default_value = "10G", value_parser = parse_room, value_name = "SIZE")]
     keep_size: u64,
+
+    /// With --follow: end with an error if no member has served for this long
+    #[arg(long, default_value = "1h", value_parser = parse_duration, value_name = "TIME")]
+    give_up: Duration,
 }
 
 fn parse_room(text: &str) -> Result<u64, &'static str> {
@@ -74,6 +82,10 @@ struct Follower<'a> {
     reached: Option<(Zxid, String)>,
     /// Since when nothing has come, and when that was last said.
     trouble: Option<(Instant, Instant)>,
+    /// Since when each attempt has met a refusal.
+    refused: Option<Instant>,
+    /// The only one that the directory takes.
+    ensemble: Provenance,
 }
 
 /// Why following a member has ended.
@@ -93,9 +105,20 @@ pub fn run(directory: &Path, limits: &FollowArgs, members: Members) -> String {
         Ok(lock) => lock,
         Err(why) => return at(directory)(why),
     };
-    let mut follower = Follower { directory, limits, members, number: 0, open: None, reached: None, trouble: None };
+    let mut follower = Follower {
+        directory,
+        limits,
+        members,
+        number: 0,
+        open: None,
+        reached: None,
+        trouble: None,
+        refused: None,
+        ensemble: Provenance::default(),
+    };
     let mut round = follower.resume();
     while round.is_ok() {
+        follower.members.reread_files();
         round = if follower.open.is_some() { follower.follow_any() } else { follower.fetch_snapshot() };
     }
     let why = round.expect_err("the loop has ended");
@@ -124,16 +147,20 @@ impl<'a> Follower<'a> {
 
     /// Takes up what an earlier run has left.
     fn resume(&mut self) -> Result<(), String> {
-        let Some(&part) = numbered(self.directory, "log").map_err(at(self.directory))?.last() else { return Ok(()) };
+        let parts = numbered(self.directory, "log").map_err(at(self.directory))?;
+        let Some(&part) = parts.last() else { return Ok(()) };
         self.number = part.number;
         let replayed = match part.replay(None) {
             Ok(replayed) => replayed,
             Err(why) => {
                 tell(&format!("a new snapshot is needed: {why}"));
+                let whole = parts.iter().rev().find_map(|part| Contents::load(&part.snapshot()).ok());
+                self.ensemble = whole.map(|it| it.ensemble).unwrap_or_default();
                 return Ok(());
             }
         };
         self.reached = Some((replayed.contents.zxid, replayed.contents.moment()));
+        self.ensemble = replayed.contents.ensemble.clone();
         self.prune(replayed.contents.time)?;
         // Nothing is cut off, nor written behind a flaw.
         match replayed.flaw {
@@ -174,8 +201,32 @@ impl<'a> Follower<'a> {
         self.begin_part(contents, true)
     }
 
-    fn fetch_snapshot(&mut self) -> Result<(), String> {
+    /// Errors: `member` is of another ensemble than the directory.
+    fn check_ensemble(&self, member: &Member) -> Result<(), String> {
+        let (own, other) = (&self.ensemble, member.ensemble());
+        match own.differs_from(&other) {
+            true => Err(format!(
+                "this directory is of {own}, but {member} is of {other}; correct --admin, or follow into a new directory"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn call(&mut self) -> Result<Roll, String> {
         let roll = self.members.call()?;
+        roll.serving().iter().try_for_each(|member| self.check_ensemble(member))?;
+        Ok(roll)
+    }
+
+    fn fetch_snapshot(&mut self) -> Result<(), String> {
+        let roll = self.call()?;
+        // A new ensemble serves for a moment before it has an identity.
+        if self.ensemble.identity.is_some()
+            && let Some(member) =
+                roll.serving().iter().find(|it| it.facts.limits.is_some() && it.facts.ensemble.is_none())
+        {
+            return self.wait(format!("{member} has no identity yet, and this directory is of {}", self.ensemble));
+        }
         if !roll.members.is_empty() && roll.members.iter().all(|it| it.serves() && it.product != Product::Ours) {
             return self.wait(format!(
                 "{} cannot send transactions; --follow needs a member of this release",
@@ -189,8 +240,12 @@ impl<'a> Follower<'a> {
             Err(Fault::Source(why)) => return self.wait(why),
             Err(Fault::Output(error)) => return Err(at(&path)(error)),
         };
+        self.check_ensemble(&saved.member)?;
         output.finish().map_err(at(&path))?;
         let mut contents = Contents::load(&path)?;
+        if contents.ensemble.identity.is_some() {
+            self.ensemble = contents.ensemble.clone();
+        }
         contents.time = Some(saved.time);
         contents.compare_digests().map_err(at(&path))?;
         tell(&format!("saved {contents} from {}", saved.member));
@@ -200,7 +255,7 @@ impl<'a> Follower<'a> {
 
     /// Follows one member after the other, each for as long as it can.
     fn follow_any(&mut self) -> Result<(), String> {
-        let roll = self.members.call()?;
+        let roll = self.call()?;
         let sources: Vec<Member> = roll.serving().into_iter().filter(|it| it.product == Product::Ours).collect();
         let (mut faults, mut is_gap) = (Vec::new(), false);
         for member in &sources {
@@ -242,6 +297,11 @@ impl<'a> Follower<'a> {
         }
         let now = Instant::now();
         let (since, mut said) = self.trouble.unwrap_or((now, now));
+        let is_refused = REFUSALS.iter().any(|words| why.contains(words));
+        self.refused = is_refused.then(|| self.trouble.and(self.refused).unwrap_or(now));
+        if since.elapsed() >= self.limits.give_up || self.refused.is_some_and(|it| it.elapsed() >= REFUSED_MAX) {
+            return Err(format!("nothing was saved for {}: {why} [RK7016]", span(since.elapsed())));
+        }
         if self.trouble.is_none() || said.elapsed() >= REMINDER {
             let moment = self.reached.as_ref().map(|(_, moment)| format!(" at {moment}")).unwrap_or_default();
             tell(&crate::with_code(format!("the backup waits{moment}: {why}"), "RK7017"));
@@ -261,7 +321,7 @@ impl<'a> Follower<'a> {
             };
             let (bytes, is_current) = (answer.records.len(), answer.time.is_some());
             if bytes > 0 || is_current {
-                if let Err(stop) = self.take(answer) {
+                if let Err(stop) = self.take(answer, member) {
                     return stop;
                 }
                 if !std::mem::replace(&mut is_announced, true) {
@@ -294,11 +354,20 @@ impl<'a> Follower<'a> {
         if (transfer.take(length).read_to_end(&mut records).map_err(failed)? as u64) < length {
             return Err(Stop::Member("the connection ended in the middle of an answer".to_owned()));
         }
-        Ok(Answer { records, time: number("time").map(WallMs), digest: number("digest") })
+        Ok(Answer {
+            records,
+            time: number("time").map(WallMs),
+            digest: number("digest"),
+            identity: head.header("ensemble").map(str::to_owned),
+        })
     }
 
-    fn take(&mut self, Answer { records, time, digest }: Answer) -> Result<(), Stop> {
+    fn take(&mut self, Answer { records, time, digest, identity }: Answer, member: &Member) -> Result<(), Stop> {
         let path = Part { directory: self.directory, number: self.number }.log();
+        let told = Provenance { identity, ..member.ensemble() };
+        if told.differs_from(&self.ensemble) {
+            return Err(Stop::Member(format!("it is of {told} now")));
+        }
         let open = self.open.as_mut().expect("a part is open");
         entries(&records).try_for_each(|entry| open.contents.apply(&entry?)).map_err(Stop::Differs)?;
         if digest.is_some_and(|digest| digest != open.contents.tree.digest()) {
@@ -313,7 +382,13 @@ impl<'a> Follower<'a> {
         open.log_bytes += bytes.len() as u64;
         open.contents.time = time.or(open.contents.time);
         self.reached = Some((open.contents.zxid, open.contents.moment()));
-        match self.open.take_if(|open| open.is_full(self.limits)) {
+        // A part of release 0.2, or of an ensemble's first moments, has no identity. The next one gets it.
+        let is_identified =
+            open.contents.ensemble.identity.is_none() && told.identity.is_some() && (has_records || digest.is_some());
+        if is_identified {
+            (open.contents.ensemble, self.ensemble) = (told.clone(), told);
+        }
+        match self.open.take_if(|open| is_identified || open.is_full(self.limits)) {
             Some(open) => self.continue_in_new_part(open.contents).map_err(Stop::Fatal),
             None => Ok(()),
         }
@@ -345,6 +420,7 @@ struct Answer {
     records: Vec<u8>,
     time: Option<WallMs>,
     digest: Option<i64>,
+    identity: Option<String>,
 }
 
 impl Open {

@@ -8,12 +8,13 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{ConnectArgs, Error, Options, http, parse_address};
-use ringkeeper_wire::base::{PeerAddress, WallMs, Zxid};
+use ringkeeper_state::snapshot::Provenance;
+use ringkeeper_wire::base::{WallMs, Zxid};
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::code;
-use crate::admin_list;
+use crate::admin::{AdminAddress, AdminPorts, check_without_session};
 
 /// How long a learner may take to get what the newest member had.
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -28,6 +29,10 @@ pub struct MemberArgs {
     /// How long a member may be silent while it saves or restores
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
     timeout: u64,
+
+    /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.
+    #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
+    server_is_named: bool,
 
     #[command(flatten)]
     pub connect: ConnectArgs,
@@ -45,14 +50,24 @@ pub struct Facts {
     pub znodes: usize,
     pub sessions: Option<usize>,
     time: i64,
-    client_ports: Vec<u16>,
+    #[serde(default)]
+    name: String,
+    /// Release 0.2 tells none.
+    pub limits: Option<Limits>,
     /// The path of the AdminServer's commands.
     pub commands: String,
-    members: Vec<Listed>,
+    pub members: Vec<Listed>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+pub struct Limits {
+    pub tree_bytes: u64,
+    pub indexes: u64,
+    pub disk_bytes: u64,
 }
 
 #[derive(Clone, Deserialize)]
-struct Listed {
+pub struct Listed {
     id: i64,
     admin: String,
 }
@@ -93,6 +108,10 @@ impl Member {
         matches!(self.facts.role.as_deref(), Some("leader" | "standalone"))
     }
 
+    pub fn ensemble(&self) -> Provenance {
+        Provenance { identity: self.facts.ensemble.clone(), name: self.facts.name.clone() }
+    }
+
     pub fn zxid(&self) -> Zxid {
         Zxid(self.facts.zxid)
     }
@@ -108,12 +127,7 @@ impl Member {
 
     /// An address that this member has named, as it is reached from here.
     fn resolve(&self, named: &str) -> Option<String> {
-        let (scheme, own) = self.address.split_at(self.address.find("://").map_or(0, |at| at + 3));
-        let own = parse_address(own.trim_end_matches('/'), http::ADMIN_PORT).ok()?;
-        let named = parse_address(named, http::ADMIN_PORT).ok()?;
-        // Its localhost need not be ours.
-        let is_beside_it = http::is_on_this_host(&named) && !http::is_on_this_host(&own);
-        Some(format!("{scheme}{}", if is_beside_it { PeerAddress { port: named.port, ..own } } else { named }))
+        Some(AdminAddress::parse(&self.address).ok()?.towards(parse_address(named, http::ADMIN_PORT).ok()?).to_string())
     }
 }
 
@@ -139,9 +153,10 @@ impl Roll {
 pub struct Members {
     pub options: Options,
     pub patience: Duration,
-    given: Vec<String>,
-    /// The given addresses are guessed from `--server`.
-    is_guess: bool,
+    pub ports: AdminPorts,
+    /// `--admin` and `--server` are both named, and not proven to agree yet.
+    doubts_server: bool,
+    connect: ConnectArgs,
     /// As members have named them. They are kept for the time when the given ones are down.
     named: BTreeMap<i64, String>,
     ensemble: Option<String>,
@@ -150,14 +165,35 @@ pub struct Members {
 impl Members {
     pub fn new(args: &MemberArgs) -> Result<Members, String> {
         let options = args.connect.options()?;
-        let usual = |server: &PeerAddress| PeerAddress { port: http::ADMIN_PORT, ..server.clone() }.to_string();
-        let mut given: Vec<String> = match &args.admin {
-            Some(list) => admin_list::parse(list).map_err(code("RK7013"))?.into_iter().map(str::to_owned).collect(),
-            None => options.servers.iter().map(usual).collect(),
-        };
-        given.dedup();
-        let (patience, is_guess) = (Duration::from_secs(args.timeout), args.admin.is_none());
-        Ok(Members { options, patience, given, is_guess, named: BTreeMap::new(), ensemble: None })
+        let ports = AdminPorts::new(&options, args.admin.as_deref()).map_err(code("RK7013"))?;
+        let (patience, doubts_server) = (Duration::from_secs(args.timeout), args.server_is_named && !ports.is_guess);
+        Ok(Members {
+            options,
+            patience,
+            ports,
+            doubts_server,
+            connect: args.connect.clone(),
+            named: BTreeMap::new(),
+            ensemble: None,
+        })
+    }
+
+    /// Takes up changed certificates and passwords. Files that cannot be read leave the old ones in use.
+    pub fn reread_files(&mut self) {
+        if self.connect.is_rereadable()
+            && let Ok(options) = self.connect.options()
+        {
+            self.options = options;
+        }
+    }
+
+    /// A backup needs no client port. But one that is named says which ensemble the user means.
+    pub fn check_server(&mut self, member: &Member) -> Result<(), String> {
+        if self.doubts_server {
+            check_without_session(&self.options, &AdminAddress::parse(&member.address)?).map_err(code("RK7013"))?;
+        }
+        self.doubts_server = false;
+        Ok(())
     }
 
     /// Asks the given ports, and then those of the members that are still missing.
@@ -165,7 +201,7 @@ impl Members {
     /// Errors: the given ports belong to several ensembles.
     pub fn call(&mut self) -> Result<Roll, String> {
         let mut roll = Roll::default();
-        let answers: Vec<_> = at_once(&self.given, |address| self.ask_given(address));
+        let answers: Vec<_> = at_once(&self.ports.addresses, |address| self.ask_given(address));
         answers.into_iter().for_each(|answer| roll.add(answer));
         for member in &roll.members {
             let is_apart = |other: &&Member| {
@@ -183,7 +219,9 @@ impl Members {
         }
         let has_answered = |id: i64| roll.members.iter().any(|member| member.facts.id == Some(id));
         let has_failed = |at: &String| {
-            !self.is_guess && self.given.contains(at) && roll.members.iter().all(|member| member.address != *at)
+            !self.ports.is_guess
+                && self.ports.addresses.iter().any(|it| it.to_string() == *at)
+                && roll.members.iter().all(|member| member.address != *at)
         };
         let missing: Vec<_> = self.named.iter().filter(|(id, at)| !has_answered(**id) && !has_failed(at)).collect();
         let answers: Vec<_> = at_once(&missing, |(id, address)| self.ask_named(**id, address));
@@ -217,6 +255,7 @@ impl Members {
     /// The members that serve and have every write that was answered before this call, in the order to try them.
     pub fn sources(&mut self, fits: fn(&Member) -> bool) -> Result<impl Iterator<Item = Member> + '_, String> {
         let mut members = self.call_until("member that serves", Member::serves)?.serving();
+        self.check_server(&members[0])?;
         members.retain(fits);
         let newest = members.iter().map(Member::zxid).max().unwrap_or_default();
         let this = &*self;
@@ -230,38 +269,17 @@ impl Members {
         }))
     }
 
-    fn ask_given(&self, address: &str) -> Result<Member, String> {
-        let asked = if self.is_guess { self.check_guess(address) } else { Ok(()) }.and_then(|()| self.ask(address));
-        let member = asked.map_err(|error| match error {
-            Error::Unreachable(_) | Error::Protocol(_) if self.is_guess => {
-                format!("{error} (name the admin port with --admin)")
-            }
+    fn ask_given(&self, address: &AdminAddress) -> Result<Member, String> {
+        if self.ports.is_guess {
+            self.ports
+                .probe(&self.options, address)
+                .map_err(|why| format!("{why} (name the admin port with --admin)"))?;
+        }
+        let member = self.ask(&address.to_string()).map_err(|error| match error {
             Error::Login(_) if self.options.login.is_none() => format!("{error} (give --user and --password-file)"),
             _ => error.to_string(),
         })?;
-        if self.is_guess {
-            self.check_ports(address, &member.facts.client_ports).map_err(|why| format!("{why} (give --admin)"))?;
-        }
         Ok(Member { is_given: true, ..member })
-    }
-
-    /// Another program on the same host may have the usual port. It gets no password.
-    fn check_guess(&self, address: &str) -> Result<(), Error> {
-        let anonymous = Options { login: None, ..self.options.clone() };
-        let (_, facts) =
-            by_commands(&Value::Null, &http::request(&anonymous, address, "GET", "/commands/configuration")?);
-        // That answer does not name the port for TLS.
-        let ports = if self.options.tls.is_some() { &[] } else { &facts.client_ports[..] };
-        self.check_ports(address, ports).map_err(Error::Protocol)
-    }
-
-    fn check_ports(&self, address: &str, client_ports: &[u16]) -> Result<(), String> {
-        match client_ports.first() {
-            Some(port) if !self.options.servers.iter().any(|server| client_ports.contains(&server.port)) => Err(
-                format!("{address} belongs to the server with the client port {port}, which --server does not name"),
-            ),
-            _ => Ok(()),
-        }
     }
 
     fn ask_named(&self, id: i64, address: &str) -> Result<Member, String> {
@@ -287,13 +305,11 @@ impl Members {
 /// What the commands of any AdminServer tell. One that does not serve answers with an error alone.
 fn by_commands(stats: &Value, configuration: &Value) -> (Product, Facts) {
     let role = stats["server_stats"]["server_state"].as_str();
-    let client_port = configuration["client_port"].as_u64().and_then(|port| u16::try_from(port).ok());
     let facts = Facts {
         id: configuration["server_id"].as_i64().filter(|_| role != Some("standalone")),
         role: role.map(str::to_owned),
         zxid: stats["server_stats"]["last_processed_zxid"].as_i64().unwrap_or_default(),
         znodes: stats["node_count"].as_u64().unwrap_or_default() as usize,
-        client_ports: client_port.into_iter().filter(|port| *port > 0).collect(),
         commands: "/commands".to_owned(),
         ..Facts::default()
     };

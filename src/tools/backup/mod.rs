@@ -5,14 +5,17 @@
 //!   follow.rs    keeps a directory current               contents.rs   a backup, loaded and checked
 //!   verify.rs    loads all of a backup                   directory.rs  the files of such a directory
 //!   restore.rs   all data, or one subtree                log.rs        the format of its logs
-//!   progress.rs  lines on standard error
+//!   progress.rs  lines on standard error                 followed.rs   the past in such a directory
+//!   prepare.rs   a data directory from a backup
 //! ```
 
 mod contents;
 mod directory;
 mod follow;
+pub(crate) mod followed;
 mod log;
 mod members;
+mod prepare;
 mod progress;
 mod restore;
 mod save;
@@ -37,7 +40,7 @@ enum Command {
     Save(save::SaveArgs),
     /// Load a backup and compare its digests; needs no server.
     Verify(verify::VerifyArgs),
-    /// Replace all data by a backup, or bring back one subtree.
+    /// Replace all data by a backup, bring back one subtree, or prepare a new member.
     Restore(restore::RestoreArgs),
 }
 

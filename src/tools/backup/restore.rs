@@ -7,18 +7,19 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use ringkeeper_client::http::Transfer;
-use ringkeeper_client::{Client, ConnectArgs, Options};
-use ringkeeper_history::answers::Znode;
+use ringkeeper_client::Options;
+use ringkeeper_client::http::{self, Transfer};
+use ringkeeper_client::roll::at_once;
 use ringkeeper_history::moment::Moment;
-use ringkeeper_state::tree::Tree;
+use ringkeeper_history::undo::upwards;
+use ringkeeper_machines::replica::RestoreLimits;
 use ringkeeper_wire::base::{Zxid, path};
 
 use super::contents::Contents;
-use super::members::{Member, MemberArgs, Members, Product};
+use super::members::{Limits, Member, MemberArgs, Members, Product};
 use super::progress::Meter;
-use super::{at, directory, is_standard, note, say};
-use crate::admin_list;
+use super::{at, directory, is_standard, note, prepare, say};
+use crate::history::{Manner, bring_back};
 use crate::operate::records::utc;
 use crate::operate::with_progress;
 use crate::shell::text::plural;
@@ -35,6 +36,14 @@ pub struct RestoreArgs {
     /// Bring back only this znode and all below it, into the living tree; shows the difference first
     #[arg(long, value_name = "ZNODE")]
     path: Option<String>,
+
+    /// With --path: only create the znodes that are gone; change and delete none
+    #[arg(long, requires = "path")]
+    only_missing: bool,
+
+    /// Ask no server: prepare this empty data directory, or the one that this zoo.cfg names, for a member of a new ensemble
+    #[arg(long, value_name = "DIR", conflicts_with = "path")]
+    data_dir: Option<PathBuf>,
 
     /// Do not ask
     #[arg(short, long)]
@@ -53,6 +62,9 @@ pub struct RestoreArgs {
 }
 
 pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
+    if let Some(place) = &args.data_dir {
+        return prepare::run(place, || load(args), args.dry_run).map(|()| ExitCode::SUCCESS).map_err(unchanged);
+    }
     let mut members = Members::new(&args.members)?;
     if let Some(path) = &args.path {
         return subtree(args, path, &members);
@@ -61,39 +73,56 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
         return Err("nothing was changed: --server has a path, but a restore replaces all data; give --path".to_owned());
     }
     let contents = load(args).map_err(unchanged)?;
-    let mut leader = leader(&mut members).map_err(unchanged)?;
-    check_server(&args.members, &members.options, &leader).map_err(unchanged)?;
+    let (bytes, (mut leader, mut all)) = (contents.bytes(), leader(&mut members).map_err(unchanged)?);
+    members.check_server(&leader).map_err(unchanged)?;
     note(&effect(&contents, &leader));
+    check_fit(&contents, bytes, &all).map_err(unchanged)?;
+    if let unasked @ 1.. =
+        leader.facts.members.len().max(1).saturating_sub(all.iter().filter(|it| it.facts.limits.is_some()).count())
+    {
+        note(&format!("The memory and disk of {} could not be checked.", plural(unasked, "member")));
+    }
     if args.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
     if !args.yes {
         confirm(args)?;
         // The answer may have taken long.
-        let shown = std::mem::replace(&mut leader, self::leader(&mut members).map_err(unchanged)?);
+        let shown = leader;
+        (leader, all) = self::leader(&mut members).map_err(unchanged)?;
         if shown.facts.ensemble != leader.facts.ensemble {
             return Err(unchanged(format!("{leader} belongs to another ensemble than {shown} did")));
         }
     }
-    let zxid = upload(&contents, &members, &leader)?;
+    make_room(bytes, &members, &all).map_err(unchanged)?;
+    let zxid = upload(&contents, bytes, &members, &leader)?;
     say(&format!("Restored {contents}. The data has zxid {zxid} now."));
     Ok(ExitCode::SUCCESS)
 }
 
-/// A restore needs no client port. But one that is named says which ensemble the user means.
-fn check_server(args: &MemberArgs, options: &Options, leader: &Member) -> Result<(), String> {
-    if args.admin.is_none() || args.connect.server == ConnectArgs::DEFAULT_SERVER {
-        return Ok(());
-    }
-    match Client::connect(&admin_list::probing(options)) {
-        Ok(client) => {
-            admin_list::check_same_ensemble(&client, &leader.address).map_err(|why| format!("{why} [RK7013]"))
-        }
-        Err(why) => {
-            note(&format!("warning: it is not known whether --server is of the ensemble of {leader}: {why}"));
-            Ok(())
-        }
-    }
+/// Errors: a member has too little memory or disk for the backup.
+fn check_fit(contents: &Contents, bytes: u64, all: &[Member]) -> Result<(), String> {
+    all.iter().try_for_each(|member| {
+        let Some(Limits { tree_bytes, indexes, disk_bytes }) = member.facts.limits else { return Ok(()) };
+        let limits = RestoreLimits { tree_bytes, indexes, disk_bytes };
+        limits
+            .check_memory(contents.tree.weight(indexes))
+            .and(limits.check_disk(bytes))
+            .map_err(|why| format!("{member}: {why}"))
+    })
+}
+
+/// A follower that had to purge while it synchronizes would cost the leader its quorum.
+fn make_room(bytes: u64, members: &Members, all: &[Member]) -> Result<(), String> {
+    let (options, target) = (
+        Options { connect_timeout: members.patience, ..members.options.clone() },
+        format!("/backup/room?bytes={bytes}"),
+    );
+    let all = Vec::from_iter(all.iter().filter(|it| it.serves() && it.facts.limits.is_some()));
+    let ask = |member: &&Member| {
+        http::request(&options, &member.address, "POST", &target).map(drop).map_err(|why| why.to_string())
+    };
+    with_progress("the members make room", || at_once(&all, ask))
 }
 
 fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Result<ExitCode, String> {
@@ -106,27 +135,12 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Result<ExitCode,
     if contents.tree.get(&top).is_none() {
         return Err(unchanged(format!("the backup has no znode {top} at {}", contents.moment())));
     }
-    note(&format!("{top} on {}, as the backup has it at {}:", args.members.connect.server, contents.moment()));
-    let znodes = with_ancestors(&contents.tree, &top);
+    note(&format!("{top}, as the backup of {} has it at {}.", contents.ensemble, contents.moment()));
+    let mut znodes = contents.subtree(&top, None);
+    znodes.extend(upwards(&top).skip(1).flat_map(|ancestor| contents.subtree(ancestor, Some(0))));
     drop(contents);
-    let admin = args.members.admin.as_deref().map(|list| admin_list::choose(list, &members.options));
-    Ok(crate::history::bring_back(&members.options, admin, &top, &znodes, args.yes, args.dry_run))
-}
-
-/// The ancestors of `top`, itself, and all below it. Parents come before their children.
-fn with_ancestors(tree: &Tree, top: &str) -> Vec<Znode> {
-    let ancestors = top.match_indices('/').map(|(at, _)| &top[..at.max(1)]).filter(|path| *path != top);
-    let mut paths: Vec<String> = ancestors.chain([top]).map(str::to_owned).collect();
-    let (first, mut znodes) = (paths.len() - 1, Vec::new());
-    while let Some(path) = paths.get_mut(znodes.len()).map(std::mem::take) {
-        let node = tree.get(&path).expect("the tree has named it");
-        if znodes.len() >= first {
-            paths.extend(tree.children(&node).map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
-        }
-        let (value, acl) = (node.data().map(|data| data.to_vec().into()), node.acl().to_vec());
-        znodes.push(Znode { path, value, acl, stat: node.stat(), stored_owner: node.znode().owner() });
-    }
-    znodes
+    let manner = Manner { yes: args.yes, dry_run: args.dry_run, only_missing: args.only_missing };
+    Ok(bring_back(&members.options, &members.ports, &top, znodes, manner))
 }
 
 fn unchanged(why: String) -> String {
@@ -149,26 +163,33 @@ fn load(args: &RestoreArgs) -> Result<Contents, String> {
     Ok(contents)
 }
 
-fn leader(members: &mut Members) -> Result<Member, String> {
+fn leader(members: &mut Members) -> Result<(Member, Vec<Member>), String> {
     let (leader, all) = members.leader()?;
     match all.iter().find(|member| member.serves() && member.product == Product::Apache) {
         Some(member) => {
             Err(format!("{member} is Apache's, which cannot take part in a restore; --path works with any server"))
         }
-        None => Ok(leader),
+        None => Ok((leader, all)),
     }
 }
 
 fn effect(contents: &Contents, leader: &Member) -> String {
     let sessions =
         leader.facts.sessions.map_or_else(|| "All sessions".to_owned(), |count| format!("All sessions ({count})"));
+    let warning = if contents.ensemble.differs_from(&leader.ensemble()) {
+        "warning: the backup is of another ensemble\n"
+    } else {
+        ""
+    };
     let written = contents.last_write().map(|time| format!(", last written at {}", utc(time))).unwrap_or_default();
     format!(
-        "This replaces all data of {}{leader}.\n  now:    {} at zxid {}\n  backup: {contents}{written}\n\
+        "This replaces all data of {}{leader}.\n  now:    {} at zxid {}, of {}\n  backup: {contents}{written}, of {}\n{warning}\
          {sessions} end, and all ephemeral znodes with them.",
         if leader.facts.id.is_some() { "the ensemble of " } else { "" },
         plural(leader.facts.znodes, "znode"),
         leader.zxid(),
+        leader.ensemble(),
+        contents.ensemble,
     )
 }
 
@@ -187,14 +208,8 @@ fn confirm(args: &RestoreArgs) -> Result<(), String> {
 }
 
 /// Returns the zxid of the restored state.
-fn upload(contents: &Contents, members: &Members, leader: &Member) -> Result<Zxid, String> {
+fn upload(contents: &Contents, bytes: u64, members: &Members, leader: &Member) -> Result<Zxid, String> {
     let refused = |why: String| unchanged(format!("{leader}: {why}"));
-    let mut bytes = 0;
-    let counted = contents.write(|piece| {
-        bytes += piece.len() as u64;
-        Ok(())
-    });
-    counted.expect("counting does not fail");
     let target = format!("{}/restore", leader.facts.commands);
     let transfer = Transfer::post(&members.options, &leader.address, &target, bytes, members.patience);
     let mut transfer = transfer.map_err(|why| refused(why.to_string()))?;

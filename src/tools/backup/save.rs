@@ -22,7 +22,7 @@ use crate::shell::text::size;
 #[derive(Clone, Debug, clap::Args)]
 pub struct SaveArgs {
     /// The file to write; - is standard output
-    #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size"])]
+    #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size", "give_up"])]
     file: Option<PathBuf>,
 
     /// Keep this directory current with every transaction, until the command is stopped
@@ -49,7 +49,11 @@ pub fn run(args: &SaveArgs) -> Result<ExitCode, String> {
     output.finish().map_err(at(path))?;
     let Saved { bytes, zxid, member, .. } = saved;
     let place = if is_standard(path) { "standard output".into() } else { path.display().to_string() };
-    let line = format!("Saved {} at zxid {zxid} from {member} to {place}.", size(bytes as i64));
+    let line = format!(
+        "Saved {} at zxid {zxid} from {member} to {place}. It is of {}.",
+        size(bytes as i64),
+        member.ensemble()
+    );
     if is_file {
         say(&line)
     } else {

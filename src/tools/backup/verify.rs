@@ -27,6 +27,7 @@ fn file(path: &Path) -> Result<(), String> {
     let contents = Contents::load(path)?;
     contents.compare_digests().map_err(at(path))?;
     say(&format!("The backup is whole: {contents}."));
+    say(&format!("It is of {}.", contents.ensemble));
     if let Some(time) = contents.last_write() {
         say(&format!("Its newest value was written at {}.", utc(time)));
     }
@@ -45,7 +46,8 @@ struct Range {
     transactions: u64,
 }
 
-fn directory(path: &Path) -> Result<(), String> {
+/// Prints which moments can be restored. Errors: the backup is damaged.
+pub fn directory(path: &Path) -> Result<(), String> {
     let parts = directory::parts(path)?;
     let (mut ranges, mut faults, mut newest) = (Vec::<Range>::new(), Vec::new(), None);
     for (index, part) in parts.iter().enumerate() {
@@ -65,7 +67,7 @@ fn directory(path: &Path) -> Result<(), String> {
         transactions += before.as_ref().map_or(0, |range| range.transactions);
         let from = before.map_or_else(|| start.moment(), |range| range.from);
         ranges.push(Range { from, to: contents.moment(), last: contents.zxid, transactions });
-        newest = Some(contents.to_string());
+        newest = Some((contents.to_string(), contents.ensemble));
     }
     for (index, Range { from, to, transactions, .. }) in ranges.iter().enumerate() {
         let lead = if index == 0 { "Every moment" } else { "After a gap, every moment" };
@@ -73,8 +75,9 @@ fn directory(path: &Path) -> Result<(), String> {
     }
     directory::lone_snapshot_warning(path)?.inspect(|warning| say(warning));
     match newest {
-        Some(newest) if faults.is_empty() => {
+        Some((newest, ensemble)) if faults.is_empty() => {
             say(&format!("The backup is whole: {newest}. Every digest is the one that the server had."));
+            say(&format!("It is of {ensemble}."));
             Ok(())
         }
         _ => Err(format!("the backup is damaged:\n  {}", faults.join("\n  "))),

@@ -7,7 +7,7 @@ use ringkeeper_state::tree::{ZnodeKind, acl};
 use ringkeeper_wire::base::{Acl, ErrorCode, Id};
 
 use crate::shell::failure::{Kind, Outcome};
-use crate::shell::output::{Progress, note};
+use crate::shell::output::{Bar, note};
 use crate::shell::signals::{self, SignalGuard};
 
 /// What one transaction holds. Both are below the defaults of every server.
@@ -29,19 +29,35 @@ pub(super) fn count(steps: &[Step]) -> usize {
     requests(steps, STEPS_MAX, BYTES_MAX).len()
 }
 
-pub(super) fn write(client: &Client, steps: &[Step]) -> Outcome {
-    let (_catch, mut told, mut done) = (SignalGuard::all(), Progress::start(), 0);
-    for request in requests(steps, STEPS_MAX, BYTES_MAX) {
-        signals::check().inspect_err(|_| note(&format!("ringkeeper: interrupted; {}", progress(steps, done, 0))))?;
-        if let Err(Refusal { index, error }) = send(client, request) {
+/// `skips_existing`: a znode that somebody else creates meanwhile is left as it is.
+pub(super) fn write(client: &Client, plan: &Plan, mut steps: Vec<Step>, skips_existing: bool) -> Outcome {
+    use ErrorCode::{BadArguments, NodeExists, QuotaExceeded};
+    let (_catch, mut bar, mut done) = (SignalGuard::all(), Bar::start(), 0);
+    while done < steps.len() {
+        if let Err(signal) = signals::check() {
+            drop(bar);
+            note(&format!("ringkeeper: interrupted; {}", progress(&steps, done, 0)));
+            return Err(signal);
+        }
+        let count = requests(&steps[done..steps.len().min(done + STEPS_MAX)], STEPS_MAX, BYTES_MAX)[0].len();
+        let Err(Refusal { index, error }) = send(client, &steps[done..][..count]) else {
+            done += count;
+            bar.show(done, steps.len(), "writes are made");
+            continue;
+        };
+        let step = steps[done + index.min(count - 1)].clone();
+        if matches!(error, Error::Refused(BadArguments | QuotaExceeded)) && plan.free_room_first(&mut steps[done..]) {
+            note("The server has no room, so what frees some is done first.");
+        } else if error == Error::Refused(NodeExists) && skips_existing {
+            note(&format!("Left out: {}: somebody else has just created it.", step.path()));
+            steps.retain(|other| other.path() != step.path());
+        } else {
             let is_refused = matches!(error, Error::Refused(_) | Error::Unreachable(_) | Error::Login(_));
-            let so_far = progress(steps, done, if is_refused { 0 } else { request.len() });
+            let so_far = progress(&steps, done, if is_refused { 0 } else { count });
             let code = if done == 0 && is_refused { "RK8021" } else { "RK8022" };
-            let (kind, why) = explain(&request[index.min(request.len() - 1)], error);
+            let (kind, why) = explain(&step, error);
             return Err(kind.because(format!("{why}; {so_far} [{code}]")));
         }
-        done += request.len();
-        told.tell(|| format!("{done} of {} writes are made", steps.len()));
     }
     Ok(())
 }

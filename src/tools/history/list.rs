@@ -71,17 +71,9 @@ fn list(shell: &Shell, args: &HistoryArgs) -> Outcome {
         return Err(Kind::Usage.because("--since is later than --until"));
     }
     let (subtree, wanted) = (args.subtree || args.path.is_none(), args.last as usize);
-    let mut filter =
+    let filter =
         Query { path, is_subtree: subtree, session: args.session, since, until, before: None, limit: wanted.min(PAGE) };
-    let mut all = source.changes(&filter)?;
-    while all.changes.len() < wanted && all.has_more && all.next.is_some() && all.next != filter.before {
-        filter.before = all.next;
-        let mut page = source.changes(&filter)?;
-        page.known.caveats.retain(|caveat| !all.known.caveats.contains(caveat));
-        all.known.caveats.extend(page.known.caveats);
-        all.changes.extend(page.changes);
-        (all.has_more, all.next) = (page.has_more, page.next);
-    }
+    let mut all = source.changes(&filter, wanted)?;
     let has_more = all.has_more || all.changes.len() > wanted;
     all.changes.truncate(wanted);
     all.changes.reverse();

@@ -11,24 +11,32 @@ use ringkeeper_wire::base::OPEN_ACL;
 use crate::shell::acl;
 use crate::shell::context::Shell;
 use crate::shell::failure::Outcome;
-use crate::shell::output::{Cell, Style, note};
+use crate::shell::output::{Cell, Format, Style, note};
 use crate::shell::show::{difference, print_difference};
 
 /// How many paths are named for each reason.
 const NAMED_MAX: usize = 5;
 
-pub(super) fn show(shell: &Shell, plan: &Plan) -> Outcome {
+/// How many differences are shown before they are carried out.
+const SHOWN_MAX: usize = 1000;
+
+pub(super) fn show(shell: &Shell, plan: &Plan, is_dry_run: bool) -> Outcome {
     let out = shell.out();
-    for it in &plan.differences {
+    let shown = if is_dry_run || out.format == Format::Json { usize::MAX } else { SHOWN_MAX };
+    for it in plan.differences.iter().take(shown) {
         let (word, style, lines) = match it {
             Difference::Create(then) => ("create", Style::Green, whole('+', then)),
             Difference::Delete(now) => ("delete", Style::Red, whole('-', now)),
             Difference::Change { now, then, sets_value, sets_acl } => {
-                let lists = sets_acl.then(|| format!("-ACL {}\n+ACL {}", acl_text(now), acl_text(then)));
+                let hint = if acl_text(now) == acl_text(then) { " (with another password)" } else { "" };
+                let lists = sets_acl.then(|| format!("-ACL {}\n+ACL {}{hint}", acl_text(now), acl_text(then)));
                 ("change", Style::Yellow, sets_value.then(|| values(now, then)).into_iter().chain(lists).collect())
             }
         };
         print_difference(out, (word, style), shell.options.client_path(it.path()), &lines.join("\n"))?;
+    }
+    if let more @ 1.. = plan.differences.len().saturating_sub(shown) {
+        note(&format!("And {more} more; --dry-run shows all."));
     }
     let mut by_reason = BTreeMap::<Reason, Vec<&str>>::new();
     plan.left_out.iter().for_each(|(path, why)| by_reason.entry(*why).or_default().push(path));

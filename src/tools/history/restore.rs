@@ -2,14 +2,17 @@
 //! It needs nothing but ZooKeeper's protocol. Paths are the server's.
 
 use std::process::ExitCode;
+use std::rc::Rc;
 
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_history::answers::Znode;
 use ringkeeper_history::undo::{Plan, Subtree, is_system, plan, upwards};
+use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::ErrorCode;
 
 use super::{apply, preview};
-use crate::admin_list::check_same_ensemble;
+use crate::admin::{AdminPorts, check_same_ensemble};
+use crate::operate::listed;
 use crate::shell::args::CommonFlags;
 use crate::shell::context::Shell;
 use crate::shell::failure::{At, Kind, Outcome};
@@ -18,22 +21,36 @@ use crate::shell::paths::within;
 use crate::shell::text::plural;
 use crate::shell::walk::{Visit, Walk, WalkOptions};
 
+/// The flags of a command that brings a subtree back.
+pub(crate) struct Manner {
+    pub yes: bool,
+    pub dry_run: bool,
+    pub only_missing: bool,
+}
+
 /// Makes the subtree at `path` like `znodes`, and reports any failure. `znodes` should have the ancestors of `path`,
 /// too: those are used only if they are gone.
 pub(crate) fn bring_back(
     options: &Options,
-    admin: Option<&str>,
+    ports: &AdminPorts,
     path: &str,
-    znodes: &[Znode],
-    yes: bool,
-    dry_run: bool,
+    mut znodes: Vec<Znode>,
+    Manner { yes, dry_run, only_missing }: Manner,
 ) -> ExitCode {
     let shell = Shell::with(options.clone(), None, CommonFlags { output: None, yes, dry_run });
-    let outcome = check_path(path).and_then(|()| Target::connect(&shell, path, admin)).and_then(|target| {
+    let outcome = check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
+        let target = Target { only_missing, ..target };
+        // Any server will do. But an admin port that is named says which ensemble the user means.
+        let ensemble = match ports.choose(options).and_then(|admin| check_same_ensemble(&target.client, &admin)) {
+            Err(why) if !ports.is_guess => {
+                return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]")));
+            }
+            found => found.ok(),
+        };
+        note(&format!("Into {}:", target.name(ensemble.as_ref())));
         let now = target.read()?;
-        let is_wanted = |it: &&Znode| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path);
-        let then: Vec<Znode> = znodes.iter().filter(is_wanted).cloned().collect();
-        target.make_like(then[..].into(), &now)
+        znodes.retain(|it| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path));
+        target.make_like(znodes[..].into(), &now)
     });
     ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
 }
@@ -62,27 +79,31 @@ impl Living {
 }
 
 pub(super) struct Target<'a> {
-    shell: &'a Shell,
+    pub shell: &'a Shell,
     /// Without a chroot, which may be gone itself.
-    client: Client,
-    path: &'a str,
+    pub client: Rc<Client>,
+    pub path: String,
+    /// 0: the znode alone. `None`: all below it.
+    pub depth: Option<u32>,
+    pub only_missing: bool,
 }
 
 impl<'a> Target<'a> {
-    /// `admin`: a port that the user takes for one of the same ensemble.
-    pub fn connect(shell: &'a Shell, path: &'a str, admin: Option<&str>) -> Outcome<Target<'a>> {
-        let client = Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?;
-        if let Some(Err(why)) = admin.map(|admin| check_same_ensemble(&client, admin)) {
-            return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]")));
-        }
-        Ok(Target { shell, client, path })
+    pub fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
+        let client = Rc::new(Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?);
+        Ok(Target { shell, client, path, depth: None, only_missing: false })
+    }
+
+    pub fn name(&self, ensemble: Option<&Provenance>) -> String {
+        format!("{} at {}", ensemble.cloned().unwrap_or_default(), listed(&self.shell.options.servers))
     }
 
     pub fn read(&self) -> Outcome<Living> {
         // The member that told the past may be ahead of this one.
         self.client.sync("/").wait()?;
-        let options = WalkOptions { depth: None, data: true, acl: true, skips_system: true };
-        let (mut walk, mut living) = (Walk::new(&self.client, self.path, options), Living::default());
+        let options =
+            WalkOptions { depth: self.depth.map(|it| it as usize), data: true, acl: true, skips_system: true };
+        let (mut walk, mut living) = (Walk::new(&self.client, &self.path, options), Living::default());
         for visit in walk.by_ref() {
             match visit {
                 Ok(Visit { path, data, acl, stat, .. }) => {
@@ -95,7 +116,7 @@ impl<'a> Target<'a> {
             }
         }
         living.hidden = walk.denied;
-        for parent in upwards(self.path).skip(1) {
+        for parent in upwards(&self.path).skip(1) {
             match self.client.stat(parent, false).wait() {
                 Err(Error::Refused(ErrorCode::NoNode)) => living.missing_parents.push(parent.to_owned()),
                 Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => break,
@@ -107,8 +128,9 @@ impl<'a> Target<'a> {
 
     pub fn make_like(&self, then: Subtree<'_>, now: &Living) -> Outcome {
         let shown = plan(then, now.subtree());
+        let shown = if self.only_missing { shown.only_missing() } else { shown };
         self.check_parents(then, now)?;
-        preview::show(self.shell, &shown)?;
+        preview::show(self.shell, &shown, self.shell.flags.dry_run)?;
         if !shown.differences.is_empty() {
             let steps = apply::steps(&self.client, &shown)?;
             let effect = format!("To do: {}, in {}.", shown.summary(), plural(apply::count(&steps), "transaction"));
@@ -118,13 +140,13 @@ impl<'a> Target<'a> {
             }
             self.shell.confirm(|| effect)?;
             // Versions alone would miss a new child, a new ACL, and a znode that was deleted and created again.
-            if plan(then, self.read()?.subtree()).fingerprint() != shown.fingerprint() {
+            if !self.only_missing && plan(then, self.read()?.subtree()).fingerprint() != shown.fingerprint() {
                 return Err(Kind::Conflict.because(format!(
-                    "{} has changed since the difference was shown; nothing was changed; run the command again [RK8021]",
-                    self.shell.options.client_path(self.path)
+                    "{} has changed since the difference was shown; nothing was changed; run the command again, or add --only-missing [RK8021]",
+                    self.shell.options.client_path(&self.path)
                 )));
             }
-            apply::write(&self.client, &steps)?;
+            apply::write(&self.client, &shown, steps, self.only_missing)?;
             note(&format!("Done: {}.", shown.summary()));
         }
         check_whole(&shown)

@@ -3,26 +3,36 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use ringkeeper_history::answers::Past;
+use ringkeeper_history::answers::{Accident, Past, Znode};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_history::undo::{Subtree, contradiction, plan};
+use ringkeeper_history::undo::{Node, Subtree, contradiction, plan};
+use ringkeeper_wire::base::Zxid;
 
+use super::members::Members;
 use super::preview;
 use super::restore::{Target, check_path};
-use super::source::{Place, Source, moment, note_caveats, point};
+use super::source::{Place, READING, Source, moment, note_caveats, point};
+use crate::operate::with_progress;
 use crate::shell::context::Shell;
 use crate::shell::failure::{Kind, Outcome};
 use crate::shell::output::note;
+use crate::shell::text::{ago, plural};
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Example: ringkeeper undo /app/config --to '2h ago'\nThe whole story: ringkeeper help deleted")]
+#[command(
+    after_help = "Examples: ringkeeper undo /app/config\n          ringkeeper undo /app/config --to '2h ago'\nThe whole story: ringkeeper help deleted"
+)]
 pub struct UndoArgs {
     /// The znode; all below it is brought back, too.
     path: String,
 
-    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'.
+    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo only the last deletion there, or the znode's last change].
     #[arg(long, value_name = "TIME")]
-    to: String,
+    to: Option<String>,
+
+    /// Only create the znodes that are gone; change and delete none.
+    #[arg(long)]
+    only_missing: bool,
 
     /// Do not ask.
     #[arg(short, long, conflicts_with = "data_dir")]
@@ -41,21 +51,32 @@ pub fn undo(args: &UndoArgs) -> ExitCode {
 }
 
 fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
-    let (path, to) = (shell.options.server_path(&shell.path(&args.path)?), moment(&args.to)?);
+    let (path, to) = (shell.options.server_path(&shell.path(&args.path)?), args.to.as_deref().map(moment).transpose()?);
     check_path(&path)?;
-    let source = Source::open(shell, args.place.data_dir.as_deref())?;
-    let mut then = source.past(&path, Some(to), None)?;
-    note(&format!("Back to {}:", point(&then)));
-    note_caveats(&then.known);
-    let Source::Server(_, admin) = &source else {
-        let now = source.past(&path, None, None)?;
-        check_known(&args.path, &then, (&now).into())?;
-        preview::show(shell, &plan(&then, &now))?;
-        note("Nothing was changed: an undo is made only on a running ensemble, without --data-dir.");
-        return Ok(());
+    let mut members = match Source::open(shell, args.place.data_dir.as_deref())? {
+        Source::Members(members) => members,
+        files => return preview_only(shell, args, &files, &path, to),
     };
-    let target = Target::connect(shell, &path, Some(admin))?;
+    let mut target = Target { only_missing: args.only_missing, ..Target::connect(shell, path)? };
+    members.writer = Some(target.client.clone());
+    let (to, accident) = match to {
+        Some(to) => (to, None),
+        None => {
+            aim_at_accident(shell, &members, &mut target).map(|it| (Moment::Zxid(Zxid(it.first.0 - 1)), Some(it)))?
+        }
+    };
+    let mut then = with_progress(READING, || members.past(&target.path, to, target.depth))?;
+    note(&format!("Back to {}, in {}:", point(&then), target.name(members.ensemble.get())));
+    note_caveats(&then.known);
     let now = target.read()?;
+    if let Some(Accident { last, .. }) =
+        accident.filter(|_| then.hidden.is_empty() && then.znodes.iter().all(Node::is_ephemeral))
+    {
+        let advice = "name an earlier moment with --to; nothing was changed [RK8023]";
+        return Err(
+            Kind::Other.because(format!("{} was ephemeral, or no older than that transaction; {advice}", last.path))
+        );
+    }
     check_known(&args.path, &then, now.subtree())?;
     if let Some(older) = contradiction((&then).into(), then.zxid, now.subtree()) {
         return Err(Kind::Other.because(format!(
@@ -64,12 +85,60 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
             then.zxid
         )));
     }
+    let is_missed = |it: &&Znode| matches!(to, Moment::Time(time) if it.stat.mtime < time && it.stat.mzxid > then.zxid);
+    if let Some(Znode { path, .. }) = now.subtree().znodes.iter().find(is_missed).filter(|_| !target.only_missing) {
+        return Err(Kind::Other.because(format!(
+            "{path} was written before that time, but the history lacks that write; try again; nothing was changed [RK8020]"
+        )));
+    }
     if !then.znodes.is_empty() {
         for parent in &now.missing_parents {
-            then.znodes.extend(source.past(parent, Some(Moment::Zxid(then.zxid)), Some(0))?.znodes);
+            then.znodes.extend(members.past(parent, Moment::Zxid(then.zxid), Some(0))?.znodes);
         }
     }
     target.make_like((&then).into(), &now)
+}
+
+/// Narrows the target to what the last accident has touched, and tells of that.
+fn aim_at_accident(shell: &Shell, members: &Members, target: &mut Target<'_>) -> Outcome<Accident> {
+    let Some(accident) = with_progress(READING, || members.last_accident(&target.path, target.only_missing))? else {
+        let path = shell.options.client_path(&target.path);
+        return Err(Kind::NoNode.because(format!(
+            "the history has no deletion at or below {path}, and no other change of it to undo; `ringkeeper history -r` shows the \
+             changes, and --to takes a moment"
+        )));
+    };
+    let Accident { last, first, top, changes, deleted_before, .. } = &accident;
+    check_path(top)?;
+    target.path.clone_from(top);
+    let top = shell.options.client_path(top);
+    let what = if last.op == "delete" {
+        target.only_missing = true;
+        format!("deleted {} at or below {top}", plural(*changes, "znode"))
+    } else {
+        target.depth = Some(0);
+        format!("changed {top} by {}", last.op)
+    };
+    note(&format!("Session {} {what}, {}, from zxid {first} on.", last.session, ago(last.time)));
+    if *deleted_before > 0 {
+        note(&format!(
+            "warning: other sessions deleted {} just before that. To bring these back, too, give --to and --only-missing.",
+            plural(*deleted_before, "znode")
+        ));
+    }
+    Ok(accident)
+}
+
+fn preview_only(shell: &Shell, args: &UndoArgs, files: &Source, path: &str, to: Option<Moment>) -> Outcome {
+    let then = files.past(path, Some(to.ok_or_else(|| Kind::Usage.because("--data-dir needs --to"))?), None)?;
+    note(&format!("Back to {}:", point(&then)));
+    note_caveats(&then.known);
+    let now = files.past(path, None, None)?;
+    check_known(&args.path, &then, (&now).into())?;
+    let plan = plan(&then, &now);
+    preview::show(shell, &if args.only_missing { plan.only_missing() } else { plan }, true)?;
+    note("Nothing was changed: an undo is made only on a running ensemble, without --data-dir.");
+    Ok(())
 }
 
 fn check_known(path: &str, then: &Past, now: Subtree<'_>) -> Outcome {

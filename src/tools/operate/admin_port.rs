@@ -2,11 +2,10 @@
 
 use clap::Args;
 use ringkeeper_client::{ConnectArgs, Options, http};
-use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
 
 use super::with_progress;
-use crate::admin_list;
+use crate::admin::{AdminAddress, AdminPorts};
 
 #[derive(Clone, Debug, Args)]
 pub struct AdminPort {
@@ -20,19 +19,20 @@ pub struct AdminPort {
 
 impl AdminPort {
     pub fn ask(&self, method: &str, target: &str) -> Result<Value, String> {
-        request(&self.connect.options()?, self.admin.as_deref(), method, target)
+        let options = self.connect.options()?;
+        let usual = || AdminAddress::usual(&options.servers[0].host).to_string();
+        request(&options, &self.admin.clone().unwrap_or_else(usual), method, target)
     }
 
     /// For what every member can do: `--admin` may be a list.
     pub(crate) fn ask_any(&self, method: &str, target: &str) -> Result<Value, String> {
+        let Some(list) = &self.admin else { return self.ask(method, target) };
         let options = self.connect.options()?;
-        request(&options, self.admin.as_deref().map(|list| admin_list::choose(list, &options)), method, target)
+        request(&options, &AdminPorts::new(&options, Some(list))?.choose(&options)?.to_string(), method, target)
     }
 }
 
-fn request(options: &Options, admin: Option<&str>, method: &str, target: &str) -> Result<Value, String> {
-    let usual = || PeerAddress { port: http::ADMIN_PORT, ..options.servers[0].clone() }.to_string();
-    let server = admin.map_or_else(usual, str::to_owned);
-    with_progress(&format!("asking {server}"), || http::request(options, &server, method, target))
+fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, String> {
+    with_progress(&format!("asking {server}"), || http::request(options, server, method, target))
         .map_err(|error| error.to_string())
 }

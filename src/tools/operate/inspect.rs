@@ -14,10 +14,11 @@ use super::disk::{Disk, FileKind, each_transaction, read_snapshot};
 use super::records::{Transaction, Znode};
 use super::summary::{Summary, TransactionLimit};
 use super::{at, with_progress};
+use crate::backup::followed;
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {
-    /// A zoo.cfg, a data directory, or one snapshot, backup, journal or log file.
+    /// A zoo.cfg, a data directory, a followed backup, or one snapshot, backup, journal or log file.
     pub path: PathBuf,
 
     /// Where the journal of a data directory lies, if not in it (dataLogDir).
@@ -64,6 +65,18 @@ pub fn inspect(args: &InspectArgs) -> Result<(), String> {
 fn print(args: &InspectArgs, out: &mut LineWriter) -> Result<(), String> {
     let path = args.path.as_path();
     let reading = format!("reading {}", path.display());
+    if followed::is_one(path) {
+        return match args {
+            InspectArgs { transactions: true, .. } => {
+                followed::each_transaction(path, &mut |entry| out.put(&Transaction::of(entry, args.values)))
+            }
+            InspectArgs { znodes: Some(_), .. } => znodes(&followed::newest_tree(path)?, args, out),
+            InspectArgs { json: true, .. } => {
+                Err(at(path)("for a followed backup, --json needs --transactions or --znodes"))
+            }
+            _ => followed::describe(path),
+        };
+    }
     let is_directory = path.metadata().map_err(at(path))?.is_dir();
     let config = match (!is_directory).then(|| FileKind::of(path)).transpose()? {
         None => None,

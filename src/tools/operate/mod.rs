@@ -27,7 +27,7 @@ mod member;
 mod purge;
 pub(crate) mod records;
 mod recover;
-mod refound;
+pub(crate) mod refound;
 pub(crate) mod roll;
 mod slow;
 mod steps;

@@ -81,6 +81,7 @@ fn run(args: &PurgeArgs) -> Result<(), String> {
         set_aside.truncate(set_aside.len().saturating_sub(REPLACED_KEPT));
     }
     to_remove.extend(set_aside.into_iter().flat_map(|it| it.paths));
+    to_remove.extend(dirs.history_files().earlier_folders());
     // Standard output may be a file on the full disk.
     let say = |line: String| drop(writeln!(io::stdout(), "{line}"));
     for path in &to_remove {

@@ -262,6 +262,38 @@ impl Progress {
     }
 }
 
+/// A bar on standard error for a long job of a known size: redrawn on a terminal, and otherwise a line now and then.
+pub struct Bar {
+    lines: Progress,
+    is_drawn: bool,
+}
+
+impl Bar {
+    const WIDTH: usize = 30;
+
+    pub fn start() -> Bar {
+        Bar { lines: Progress::start(), is_drawn: false }
+    }
+
+    pub fn show(&mut self, done: usize, all: usize, what: &str) {
+        let text =
+            || format!("[{:.<1$}] {done} of {all} {what}", "#".repeat(done * Bar::WIDTH / all.max(1)), Bar::WIDTH);
+        if !io::stderr().is_terminal() {
+            self.lines.tell(text);
+        } else if self.is_drawn || done < all {
+            self.is_drawn = write!(io::stderr(), "\r{}", text()).is_ok();
+        }
+    }
+}
+
+impl Drop for Bar {
+    fn drop(&mut self) {
+        if self.is_drawn {
+            note("");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

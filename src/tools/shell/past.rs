@@ -17,7 +17,7 @@ pub struct When {
     /// As it was then: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
-    /// Read this data directory, or the one that this zoo.cfg names, and ask no server
+    /// Read this data directory, the one that this zoo.cfg names, or a followed backup, and ask no server
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }

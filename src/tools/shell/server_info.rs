@@ -90,7 +90,12 @@ impl ServerInfo {
         let console = shell
             .admin
             .as_deref()
-            .map(|list| (shell.options.clone(), crate::admin_list::choose(list, &shell.options).to_owned()))
+            .map(|list| {
+                (
+                    shell.options.clone(),
+                    choose(&shell.options, Some(list)).unwrap_or_else(|| list.split(',').take(1).collect()),
+                )
+            })
             .or_else(|| usual_console(&options, &server));
         ServerInfo { members, options, console }
     }
@@ -202,14 +207,14 @@ impl ServerInfo {
 
 const OR_ADMIN: &str = "or name the admin port of a ringkeeper server with --admin";
 
+fn choose(options: &Options, list: Option<&str>) -> Option<String> {
+    Some(crate::admin::AdminPorts::new(options, list).ok()?.choose(options).ok()?.to_string())
+}
+
 /// The console at the usual port, if it belongs to `server`. A port that was guessed never gets a password.
 fn usual_console(options: &Options, server: &PeerAddress) -> Option<(Options, String)> {
-    let admin = format!("http://{}", PeerAddress { host: server.host.clone(), port: http::ADMIN_PORT });
     let options = Options { login: None, ..options.clone() };
-    let short_timeout = Options { connect_timeout: Duration::from_millis(500), ..options.clone() };
-    http::request(&short_timeout, &admin, "GET", "/commands/conf")
-        .ok()
-        .filter(|conf| conf["client_port"] == server.port)?;
+    let admin = choose(&Options { connect_timeout: Duration::from_millis(500), ..options.at(server) }, None)?;
     http::request(&options, &admin, "GET", "/api/clients?session=0x0").is_ok().then_some((options, admin))
 }
 

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use ringkeeper_wire::base::WallMs;
+pub use ringkeeper_wire::base::duration::flag as parse_duration;
 use unicode_width::UnicodeWidthChar;
 
-const TIME_UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000), ("ms", 1)];
+const TIME_UNITS: [(&str, u64); 4] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1000)];
 
 /// Escapes control characters, except those in `kept`. Names and values come from untrusted clients, and must not steer
 /// the terminal or forge a line.
@@ -62,25 +63,23 @@ pub fn age(time: WallMs) -> Duration {
 }
 
 pub fn ago(time: WallMs) -> String {
-    let ms = age(time).as_millis() as u64;
-    match TIME_UNITS[..4].iter().find(|(_, unit)| ms >= 2 * unit) {
-        Some((name, unit)) => format!("{}{name} ago", ms / unit),
-        None => "just now".to_owned(),
-    }
+    Some(age(time)).filter(|age| age.as_secs() >= 2).map_or("just now".to_owned(), |age| format!("{} ago", span(age)))
 }
 
-/// A whole number with one unit, in either case; without a unit, seconds. `humantime` would read `5M` as months.
-pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
-    with_unit(text, &TIME_UNITS, 1000).map(Duration::from_millis).ok_or("write a time like 500ms, 30s, 5m, 2h or 7d")
+/// `90s`, `5h`
+pub fn span(time: Duration) -> String {
+    let ms = time.as_millis() as u64;
+    let (name, unit) = TIME_UNITS.into_iter().find(|(_, unit)| ms >= 2 * unit).unwrap_or(("s", 1000));
+    format!("{}{name}", ms / unit)
 }
 
 pub fn parse_size(text: &str) -> Result<u64, &'static str> {
-    with_unit(text, &[("k", 1 << 10), ("m", 1 << 20)], 1).ok_or("write a size like 100, 4k or 1m")
+    with_unit(text, &[("k", 1 << 10), ("m", 1 << 20)]).ok_or("write a size like 100, 4k or 1m")
 }
 
-fn with_unit(text: &str, units: &[(&str, u64)], bare: u64) -> Option<u64> {
+fn with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let factor = if unit.is_empty() { bare } else { units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1 };
+    let factor = if unit.is_empty() { 1 } else { units.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?.1 };
     Some(u64::from(number.parse::<u32>().ok()?) * factor)
 }
 
@@ -97,18 +96,6 @@ pub fn unique_name() -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_duration_is_a_whole_number_with_at_most_one_unit() {
-        for (text, ms) in
-            [("0", 0), ("3", 3000), ("500ms", 500), ("5M", 300_000), ("2h", 7_200_000), ("1d", 86_400_000)]
-        {
-            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)));
-        }
-        for text in ["", "s", "-1s", "1.5s", "1 s", "1h30m", "1w", "4294967296"] {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn a_unique_name_has_the_form_of_a_uuid() {

@@ -287,8 +287,11 @@ fn remove_at_once(client: &Client, root: &str, count: usize) -> Outcome {
 fn loss(shell: &Shell, root: &str, stats: &[Stat]) -> String {
     let size = text::size(stats.iter().map(|stat| i64::from(stat.data_length)).sum());
     let ephemeral = stats.iter().filter(|stat| stat.ephemeral_owner.0 != 0).count();
-    let mut text =
-        format!("This deletes {root}: {} with {size}, {ephemeral} of them ephemeral.", plural(stats.len(), "znode"));
+    let mut text = format!(
+        "This deletes {root}: {} with {size}, {ephemeral} of them ephemeral. The servers are {}.",
+        plural(stats.len(), "znode"),
+        crate::operate::listed(&shell.options.servers)
+    );
     // Without the console the question would make the servers list all their watches.
     let info = Some(ServerInfo::find(shell)).filter(ServerInfo::has_console);
     let mut hosts = BTreeMap::<String, usize>::new();

@@ -10,7 +10,7 @@ use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_zab::View;
 use serde_json::Value;
 
-use super::admin::AdminAddress;
+use crate::admin::AdminAddress;
 use crate::operate::roll::read_list;
 
 /// Beyond `connect_timeout`: the client needs so long to find out why a server has hung up.

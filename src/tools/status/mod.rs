@@ -2,13 +2,13 @@
 //!
 //! ```text
 //!   ask.rs      one question, with a bounded wait      verdict.rs  what is wrong, and the next step
-//!   admin.rs    who is behind an admin port            screen.rs   the table, and JSON
+//!   backups.rs  the age of backups and history         screen.rs   the table, and JSON
 //!   observe.rs  finds the members, and asks them all   bundle.rs   the files of a report; archive.rs packs them
 //! ```
 
-mod admin;
 mod archive;
-mod ask;
+pub(crate) mod ask;
+mod backups;
 mod bundle;
 mod observe;
 mod screen;
@@ -21,9 +21,9 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_client::{ConnectArgs, Options};
 
-use self::admin::AdminAddress;
 use self::observe::Observed;
 use self::verdict::{Condition, Verdict};
+use crate::admin::AdminAddress;
 use crate::operate::with_progress;
 
 #[derive(Clone, Debug, clap::Args)]

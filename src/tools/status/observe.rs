@@ -12,8 +12,8 @@ use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
-use super::admin::{AdminAddress, Identity, seen_from};
 use super::ask::{self, Srvr, both};
+use crate::admin::{AdminAddress, Identity, seen_from};
 use crate::operate::listed;
 use crate::operate::roll::{PORT_UNKNOWN, client_ports, has_exact_port};
 

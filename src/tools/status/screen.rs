@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr;
 
+use super::backups::Ages;
 use super::observe::{Observed, Server};
 use super::verdict::{Condition, Finding, Level, Verdict};
 use crate::operate::roll::release;
@@ -83,12 +84,17 @@ fn rows(observed: &Observed) -> Vec<Row<'_>> {
 }
 
 pub fn json(observed: &Observed, verdict: &Verdict) -> Value {
-    let roll = observed.roll.as_ref();
+    let (roll, ages) = (observed.roll.as_ref(), Ages::of(observed));
     json!({
         "condition": verdict.condition.name(),
         "summary": verdict.summary,
         "leader": roll.and_then(Roll::leader).map(|(_, id)| id.0),
         "list_version": roll.filter(|_| !observed.is_list_old).map(|it| format!("{:x}", it.view.version)),
+        "ensemble": ages.as_ref().map(|it| &it.ensemble.identity),
+        "name": ages.as_ref().map(|it| &it.ensemble.name),
+        "backup_age_seconds": ages.as_ref().map(|it| it.backup),
+        "followed_backup_age_seconds": ages.as_ref().map(|it| it.followed),
+        "history_reach_seconds": ages.as_ref().map(|it| it.history),
         "members": rows(observed),
         "findings": verdict.findings,
     })
@@ -106,6 +112,7 @@ pub fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> String 
     };
     let headline = painted(colour, &verdict.condition.name().to_uppercase());
     let mut text = format!("{headline}: {}\n\n{}", verdict.summary, table(observed));
+    text.extend(Ages::of(observed).map(|ages| format!("\n{}\n", sanitize(&ages.line(), ""))));
     text += if verdict.findings.is_empty() { "" } else { "\n" };
     for finding in &verdict.findings {
         let label = match finding.level {

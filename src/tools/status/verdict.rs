@@ -7,6 +7,7 @@ use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
 use serde::Serialize;
 
+use super::backups::Ages;
 use super::observe::{Observed, Server};
 use crate::operate::listed;
 use crate::operate::roll::{APACHE, release};
@@ -84,6 +85,7 @@ pub fn judge(observed: &Observed) -> Verdict {
         of_sessions(observed, &mut found);
         of_limits(observed, &mut found);
         of_health(observed, &mut found);
+        of_backups(observed, &mut found);
     }
     found.0.sort_by_key(|it| it.level);
     let has_problem = found.0.iter().any(|it| it.level == Level::Problem);
@@ -252,6 +254,20 @@ fn of_sessions(observed: &Observed, found: &mut Findings) {
             Error::Unreachable(why) => found.add(Level::Problem, None, why, "Read that server's log."),
             other => found.add(Level::Note, None, format!("no session could be used: {other}"), "Check the login."),
         }
+    }
+}
+
+fn of_backups(observed: &Observed, found: &mut Findings) {
+    if let Some(ages) = Ages::of(observed)
+        && let Some(what) = ages.trouble()
+    {
+        let (level, next) = match ages.is_of_all {
+            true => {
+                (Level::Warning, "Read the log of the backup command. More: `ringkeeper help RingkeeperBackupStopped`")
+            }
+            false => (Level::Note, "The backup may use another member: name all admin ports in --admin."),
+        };
+        found.add(level, None, what, next);
     }
 }
 

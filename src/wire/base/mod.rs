@@ -5,6 +5,7 @@
 mod acl;
 pub mod acl_names;
 mod allowance;
+pub mod duration;
 mod error;
 mod former;
 #[cfg(any(test, feature = "testing"))]

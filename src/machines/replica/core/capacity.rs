@@ -62,6 +62,11 @@ impl Core {
         (capacity.limit, capacity.always_fits_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
     }
 
+    /// The limit for the tree's weight, and the number of indexes that count in it.
+    pub fn tree_limit(&self) -> (u64, u64) {
+        (self.capacity.limit.bytes, self.capacity.indexes)
+    }
+
     #[inline]
     pub(super) fn weight(&self) -> u64 {
         self.tree.weight(self.capacity.indexes)

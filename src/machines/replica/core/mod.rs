@@ -41,6 +41,7 @@ pub use past::{HistoryState, Unreadable};
 use reaper::Reaper;
 use removals::Removals;
 pub use restoring::Restore;
+use ringkeeper_state::journal::Succession;
 use ringkeeper_state::journal::{BatchId, DiskNews, Durable, Journal, JournalPosition};
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_state::mail::metrics::Counter;
@@ -55,8 +56,8 @@ use snapshots::Snapshots;
 pub use snapshots::SnapshotsOnDisk;
 pub use space::SpacePolicy;
 pub use survey::owned;
-pub use telemetry::StartTimes;
 use telemetry::Telemetry;
+pub use telemetry::{RecoveryPoints, StartTimes};
 use waiting::ReleaseQueue;
 
 use super::recovery::State;
@@ -81,6 +82,8 @@ pub struct Core {
     /// How often the history in memory was replaced. A change invalidates snapshot tickets.
     pub histories: u64,
     pub restore: Restore,
+    /// For the driver to take, before the disk effects of a new history.
+    pub succession: Option<Succession>,
     /// Files that a start could not read, until there is a history to take their place.
     unreadable: Option<Unreadable>,
     pub last_proposed: Zxid,
@@ -144,6 +147,7 @@ impl Core {
             journal: Journal::new(position, settings.segment_bytes),
             past: HistoryState::Same,
             histories: 0,
+            succession: None,
             restore: Restore::Over(None),
             unreadable,
             waiting: ReleaseQueue::default(),

@@ -16,10 +16,11 @@
 //!
 //! `grid.rs` has all of it on a page. Only in *Same* does this server acknowledge, vote, begin a snapshot, or purge.
 
-use ringkeeper_state::journal::{DiskEffect, SegmentId};
+use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
 use ringkeeper_state::mail::{self, ToShard};
 use ringkeeper_state::session::SessionTable;
 use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
+use ringkeeper_wire::marks::mark;
 
 use super::Core;
 use crate::replica::recovery::{ProgressNote, ReloadOrder, State};
@@ -124,6 +125,7 @@ impl Core {
         self.last_proposed = state.zxid;
         self.last_committed = state.zxid;
         self.histories += 1;
+        self.snapshots.space.wanted = None;
         self.waiting.clear();
         self.telemetry.forget_digests();
         self.tree = state.tree;
@@ -159,11 +161,26 @@ impl Core {
             // The new snapshot would take its name.
             out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
         }
-        self.journal.restart(by);
+        self.succession = Some(Succession { floor: self.journal.restart(by), earlier: None });
         let snapshots = self.snapshots.forget_kept();
         self.past = HistoryState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
         self.start_snapshot(epoch, now, out);
         self.write_next(now, out);
+    }
+
+    /// As [`Core::publish`], for a history that has all committed transactions of the one on disk. These stay readable.
+    pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+        let earlier = self.reach();
+        self.publish(epoch, now, out);
+        if !self.is_damaged() && self.snapshots.space.is_ample() && mark("the committed past is kept") {
+            self.succession = Some(Succession { floor: self.journal.floor(), earlier: Some(earlier) });
+            self.snapshots.space.may_have_earlier = true;
+        }
+    }
+
+    /// The history on disk.
+    pub(super) fn reach(&self) -> Reach {
+        Reach { journal: self.journal.identity(), floor: self.journal.floor(), through: self.journal.last_durable() }
     }
 
     /// Called when the leader whose history is being written has gone. Before the new snapshot is renamed, the disk

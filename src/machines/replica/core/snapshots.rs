@@ -65,6 +65,9 @@ enum ReadBack {
 /// How long a purge for room waits after a snapshot could not be read, in milliseconds.
 const CHECK_AGAIN_MS: u64 = 5_000;
 
+/// A purge for room thins the snapshots before the retained ones to so many. The history shrinks by one of them at a time.
+const OLDER_KEPT: usize = 4;
+
 /// The result of one step of a purge for room.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PurgeStep {
@@ -466,8 +469,16 @@ impl Core {
     }
 
     /// Deletes some of the oldest snapshots, and the journal before those that stay. The newest `count` stay, and the
-    /// newest that is whole and shows nothing after `committed`.
-    pub(super) fn purge_step(&mut self, count: usize, committed: Zxid, now: Now, out: &mut Effects) -> PurgeStep {
+    /// newest that is whole and shows nothing after `committed`. `thins`: first delete snapshots from the middle, which
+    /// costs no history.
+    pub(super) fn purge_step(
+        &mut self,
+        count: usize,
+        thins: bool,
+        committed: Zxid,
+        now: Now,
+        out: &mut Effects,
+    ) -> PurgeStep {
         let snapshots = &mut self.snapshots;
         let needed = match snapshots.oldest_of(1, committed) {
             _ if snapshots.checking.is_some() => return PurgeStep::NotYet,
@@ -481,6 +492,13 @@ impl Core {
             Needed::From(zxid) => zxid,
         };
         let good: Vec<Zxid> = snapshots.good().collect();
+        let older = good.len().saturating_sub(count.max(1)).min(good.partition_point(|zxid| *zxid < needed));
+        if thins && older > OLDER_KEPT {
+            let doomed = densest(&good[..=older]);
+            snapshots.kept.retain(|kept| !doomed.contains(&kept.zxid));
+            out.disk.extend(doomed.into_iter().map(DiskEffect::DeleteSnapshot));
+            return PurgeStep::Before { oldest: good[0], snapshots_left: snapshots.kept.len() };
+        }
         // Where there are thousands, a step deletes a sixteenth of them.
         let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
         let (oldest, before) = (good[surplus].min(needed), out.disk.len());
@@ -538,9 +556,28 @@ impl Core {
     }
 }
 
+/// A sixteenth of the snapshots, but no two neighbours: those whose loss leaves the shortest distances.
+fn densest(snapshots: &[Zxid]) -> Vec<Zxid> {
+    let count = snapshots.len().div_ceil(16);
+    let mut triples = Vec::from_iter(snapshots.windows(3).step_by(count.min(2)));
+    triples.sort_by_key(|it| it[2].0 - it[0].0);
+    triples.iter().take(count).map(|it| it[1]).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn thinning_keeps_both_ends_and_even_distances() {
+        let mut left = Vec::from_iter((0..=1000).map(Zxid));
+        while left.len() > OLDER_KEPT + 1 {
+            let doomed = densest(&left);
+            left.retain(|it| !doomed.contains(it));
+        }
+        assert_eq!((left[0], left[OLDER_KEPT]), (Zxid(0), Zxid(1000)));
+        assert!(left.windows(2).all(|it| it[1].0 - it[0].0 < 500), "{left:?}");
+    }
 
     #[test]
     fn by_bytes_a_snapshot_needs_the_count_and_a_journal_of_about_its_size() {

@@ -2,10 +2,13 @@
 //!
 //! When a volume is short (`room.rs`), one thing goes at a time, and the room is measured again after each:
 //!
-//! 1. what the regular purge would delete, if it is due or has spared files for the history;
-//! 2. the oldest snapshots beyond `retain_count`, with their journal;
+//! 1. what the regular purge would delete, if it is due;
+//! 2. snapshots beyond `retain_count`: first some from the middle, then the oldest with their journal;
 //! 3. replaced histories and damaged files;
 //! 4. all snapshots before the newest that is whole and committed, and then those between it and the very newest.
+//!
+//! Step 2 goes on until the room is well above the warning. Later it begins at the warning, which therefore lasts only
+//! if the server cannot help itself.
 //!
 //! If only a new snapshot would free more, one is taken. The journal leaves room for it. Under a quota that only
 //! failures have shown nobody knows how much that is, so there the snapshot gets the first try at what step 4 frees.
@@ -47,6 +50,9 @@ const QUOTA_MS: u64 = 600_000;
 /// The approximate bytes of a znode or a session in a snapshot, beside path and data.
 const ENTRY_BYTES: u64 = 80;
 
+/// How long room is made for a restore that has not begun.
+const WANTED_MS: u64 = 60_000;
+
 const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 
 /// The measures for making room that the server's role allows at this moment.
@@ -72,6 +78,12 @@ pub struct Space {
     is_measuring: bool,
     measured: Instant,
     level: Level,
+    /// Step 2 goes on, although no volume is short.
+    is_relieving: bool,
+    /// The disk may have files that only hold the past from before a synchronization.
+    pub(super) may_have_earlier: bool,
+    /// Since when a restore wants room for a snapshot of this length.
+    pub(super) wanted: Option<(Instant, u64)>,
     pub lack: Shortage,
     /// The journal gets no new segment: the rest of the room is for a snapshot.
     reserves: bool,
@@ -125,6 +137,9 @@ impl Default for Space {
             is_measuring: false,
             measured: Instant(0),
             level: Level::Ample,
+            is_relieving: false,
+            may_have_earlier: true,
+            wanted: None,
             lack: Shortage::default(),
             reserves: false,
             snapshot_goes_first: false,
@@ -154,8 +169,18 @@ impl Space {
         self.level == Level::Ample && !self.is_blocked()
     }
 
+    /// Whether even the history's small files must go. `has_surplus`: there are snapshots beyond `retain_count`.
+    pub(super) fn is_exhausted(&self, has_surplus: bool) -> bool {
+        self.is_full || self.level == Level::Short && (self.keeps_files || !has_surplus)
+    }
+
     pub fn is_blocked(&self) -> bool {
         self.blocked.is_some()
+    }
+
+    /// Whether the last measurement shows all that was deleted.
+    fn is_fresh(&self) -> bool {
+        !self.is_measuring && self.order.is_none()
     }
 
     pub fn take_order(&mut self) -> Option<RoomOrder> {
@@ -337,12 +362,12 @@ impl Core {
 
     /// Call on every tick, and after news of the room.
     pub fn manage_space(&mut self, leeway: SpacePolicy, now: Now, out: &mut Effects) {
-        let snapshot_bytes = self.snapshot_bytes();
+        let (snapshot_bytes, wanted_bytes) = (self.snapshot_bytes(), self.wanted_bytes(now));
         let space = &mut self.snapshots.space;
         let Some(measured) = space.room.filter(|_| !self.failed) else { return };
         let room = space.within_quotas(measured);
         space.queue_bytes_max = measured.queue_bytes_max(snapshot_bytes);
-        let history_bytes = space.lack.history.map_or(0, |(_, bytes)| bytes);
+        let history_bytes = space.lack.history.map_or(wanted_bytes, |(_, bytes)| bytes);
         let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
         self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
         let segment_bytes = self.journal.next_segment_bytes();
@@ -360,8 +385,8 @@ impl Core {
             waited_ms >= HISTORY_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].holds(*bytes + 1))
         });
 
-        let is_short = levels.map(|level| level == Level::Short);
-        let is_fresh = !space.is_measuring && space.order.is_none();
+        self.relieve(levels, room, leeway, now, out);
+        let (is_short, is_fresh) = (levels.map(|level| level == Level::Short), self.snapshots.space.is_fresh());
         let is_spent = is_fresh && is_short.contains(&true) && !self.make_room(is_short, leeway, now, out);
 
         let may_snapshot = leeway.may_snapshot && self.past.is_same() && !self.is_damaged();
@@ -408,6 +433,25 @@ impl Core {
         self.snapshots.is_asked_for |= asks;
     }
 
+    /// What is done for volumes that are not short: ends the warning, and leaves a share of room before the next one.
+    fn relieve(&mut self, levels: [Level; 2], room: Room, leeway: SpacePolicy, now: Now, out: &mut Effects) {
+        let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else { return };
+        let soon = room.less_a_share().levels(self.settings.segment_bytes, self.snapshot_bytes());
+        let (level, holds_spared) = (levels[DATA].max(levels[JOURNAL]), self.snapshots.holds_spared());
+        let space = &mut self.snapshots.space;
+        if level > Level::Ample && std::mem::take(&mut space.may_have_earlier) {
+            space.measure().drops_earlier = true;
+        }
+        space.is_relieving |= level == Level::Short || level == Level::Low && (space.purges > 0 || holds_spared);
+        space.is_relieving &= soon != [Level::Ample; 2] && !space.keeps_files;
+        if space.is_relieving && level < Level::Short && space.is_fresh() && mark("a purge goes on until room is ample")
+        {
+            let count = self.settings.snapshots.retain_count;
+            let step = self.purge_for_room(count, soon[DATA] > Level::Ample, committed, now, out);
+            self.snapshots.space.is_relieving = step != PurgeStep::Nothing;
+        }
+    }
+
     /// Takes the next of the steps that the head of this file lists. False if none is left.
     fn make_room(&mut self, is_short: [bool; 2], leeway: SpacePolicy, now: Now, out: &mut Effects) -> bool {
         let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
@@ -427,18 +471,32 @@ impl Core {
         }
         let volumes = self.snapshots.space.room.map(|room| room.volumes).unwrap_or_default();
         let discards_on = [DATA, JOURNAL].map(|at| is_short[at] && volumes[at].has_set_aside);
-        let mut step = self.purge_step(self.settings.snapshots.retain_count, committed, now, out);
+        let mut step = self.purge_for_room(self.settings.snapshots.retain_count, is_short[DATA], committed, now, out);
         if step == PurgeStep::Nothing && discards_on.contains(&true) && self.snapshots.has_whole() {
             self.snapshots.space.measure().discards_on = discards_on;
             self.snapshots.space.purges += 1;
             return true;
         }
         if step == PurgeStep::Nothing {
-            step = self.purge_step(1, committed, now, out);
+            step = self.purge_for_room(1, is_short[DATA], committed, now, out);
         }
+        step != PurgeStep::Nothing
+    }
+
+    /// One step that keeps `count` snapshots. `is_for_data`: the volume of the snapshots needs the room.
+    fn purge_for_room(
+        &mut self,
+        count: usize,
+        is_for_data: bool,
+        committed: Zxid,
+        now: Now,
+        out: &mut Effects,
+    ) -> PurgeStep {
+        let before = out.disk.len();
+        let step = self.purge_step(count, is_for_data, committed, now, out);
         if let PurgeStep::Before { oldest, snapshots_left } = step {
             self.journal.give_up_recyclable(&mut out.disk);
-            let disk = DIRECTORIES[usize::from(!is_short[DATA])];
+            let disk = DIRECTORIES[usize::from(!is_for_data)];
             let files = out.disk.len() - before;
             tracing::warn!(
                 code = "RK2111",
@@ -453,12 +511,36 @@ impl Core {
                 (space.snapshot_goes_first, space.next_snapshot) = (true, now.mono);
             }
         }
-        step != PurgeStep::Nothing
+        step
+    }
+
+    /// The longest backup that fits the disk: now, and after all steps of a purge.
+    pub fn backup_bytes_max(&self) -> [u64; 2] {
+        let space = &self.snapshots.space;
+        let Some(room) = space.room.map(|room| space.within_quotas(room)) else { return [u64::MAX; 2] };
+        let segment_bytes = room.segment_bytes(self.settings.segment_bytes);
+        let needed = self.snapshot_bytes() + if room.is_shared { 2 * segment_bytes } else { 0 };
+        let freed = if space.keeps_files { 0 } else { room.volumes[DATA].own.saturating_sub(needed) };
+        [0, freed].map(|freed| room.snapshot_bytes_max(segment_bytes, freed))
+    }
+
+    /// Purges until a backup of this length fits. Nothing can be purged while it is written.
+    pub fn want_room(&mut self, bytes: u64, now: Now) {
+        self.snapshots.space.wanted = Some((now.mono, bytes));
+    }
+
+    fn wanted_bytes(&self, now: Now) -> u64 {
+        let lacks = |(since, bytes): &(Instant, u64)| {
+            now.mono.millis_since(*since) < WANTED_MS && *bytes > self.backup_bytes_max()[0]
+        };
+        self.snapshots.space.wanted.filter(lacks).map_or(0, |(_, bytes)| bytes)
     }
 
     /// About how long a snapshot would be now.
     fn snapshot_bytes(&self) -> u64 {
-        self.tree.approximate_data_size() + ENTRY_BYTES * (self.tree.znode_count() + self.sessions.len()) as u64
+        self.tree.approximate_data_size()
+            + self.tree.stored_acl_bytes()
+            + ENTRY_BYTES * (self.tree.znode_count() + self.sessions.len()) as u64
     }
 }
 

@@ -51,6 +51,7 @@ impl Core {
         let mut host = self.telemetry.survey.host().clone();
         if kind == SurveyKind::Metrics {
             Arc::make_mut(&mut host).gauges.extend(self.capacity_gauges());
+            Arc::make_mut(&mut host).gauges.extend(self.telemetry.recovery_points.gauges(now.wall));
         }
         ReplicaReport {
             host: self.snapshots.space.show(&host),

@@ -2,6 +2,8 @@
 //!
 //! Nearly everything is counted per batch, not per record, so that a write pays next to nothing for it.
 
+use ringkeeper_wire::base::WallMs;
+use ringkeeper_wire::codec::stamp::Identity;
 use std::collections::VecDeque;
 
 use ringkeeper_state::journal::DiskEffect;
@@ -39,6 +41,31 @@ pub struct Telemetry {
     pub(super) digests: VecDeque<(Zxid, i64)>,
     /// The sizes of proposals in this term as leader.
     pub proposal_sizes: Sizes,
+    pub recovery_points: RecoveryPoints,
+    pub standalone_identity: Option<Identity>,
+}
+
+/// How far data can be brought back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RecoveryPoints {
+    /// When this server last sent a whole snapshot.
+    pub saved: Option<WallMs>,
+    /// When a following backup last had all that was committed here.
+    pub followed: Option<WallMs>,
+    /// The time of the oldest state in the history.
+    pub history_from: Option<WallMs>,
+}
+
+impl RecoveryPoints {
+    /// Ages in seconds; -1 if there is none.
+    pub fn gauges(&self, now: WallMs) -> [(&'static str, i64); 3] {
+        let age = |time: Option<WallMs>| time.map_or(-1, |time| now.0.saturating_sub(time.0).max(0) / 1000);
+        [
+            ("backup_age_seconds", age(self.saved.max(self.followed))),
+            ("followed_backup_age_seconds", age(self.followed)),
+            ("history_reach_seconds", age(self.history_from)),
+        ]
+    }
 }
 
 impl Telemetry {
@@ -46,6 +73,8 @@ impl Telemetry {
         Telemetry {
             survey: Survey::new(shard_count),
             metrics: Metrics::default(),
+            recovery_points: RecoveryPoints::default(),
+            standalone_identity: None,
             ack_timer: AckTimer::default(),
             started: now.mono,
             queue_began: None,

@@ -1,5 +1,7 @@
 //! Full and damaged disks.
 
+use ringkeeper_machines::replica::room::Level;
+
 use super::script::set;
 use super::*;
 use crate::cluster::file_faults::Target;
@@ -172,5 +174,24 @@ fn a_disk_is_lost_while_a_list_of_two_is_on_its_way() {
         s.boot(staying)?;
         s.wait(1_000)?;
         s.settle()
+    });
+}
+
+#[test]
+fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
+    let plan = Plan { disk_bytes: Some(2 << 20), ..calm() };
+    scenario(&plan, "a purge goes on until room is ample", Invariant(39), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        for _ in 0..80 {
+            s.write(&[7; 15_000])?;
+            s.snapshot(leader)?;
+            s.wait(200)?;
+        }
+        s.wait(5_000)?;
+        match s.room(leader).levels(plan.segment_bytes, 15_000) {
+            [Level::Ample, Level::Ample] => s.must_agree(),
+            _ => Err("the disk stays low on room, although old snapshots fill it (invariant 39)".into()),
+        }
     });
 }

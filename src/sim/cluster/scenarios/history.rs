@@ -60,3 +60,62 @@ fn a_backup_comes_from_a_member_that_knows_a_later_list_of_servers() {
         s.must_agree()
     });
 }
+
+#[test]
+fn a_member_keeps_its_past_when_it_gets_a_snapshot() {
+    let plan = Plan { snapshots_only: true, ..calm() };
+    scenario(&plan, "the committed past is kept", Invariant(64), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.snapshot(follower)?;
+        s.request(create("/old", &open_acl()))?;
+        s.wait(200)?;
+        s.stop(follower);
+        (0..3).try_for_each(|_| s.write(b"missed"))?;
+        s.restart(follower)?;
+        s.settle()?;
+        s.write(b"later")?;
+        s.question_the_past()
+    });
+}
+
+#[test]
+fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
+    scenario(&calm(), "the committed past is kept", Invariant(64), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.snapshot(leader)?;
+        s.request(create("/old", &open_acl()))?;
+        s.wait(200)?;
+        s.isolate(leader);
+        s.submit(create("/never", &open_acl()));
+        s.wait(100)?;
+        s.stop(leader);
+        s.wait(5_000)?;
+        s.heal();
+        s.restart(leader)?;
+        s.settle()?;
+        s.question_the_past()
+    });
+}
+
+/// The limit of invariant 64: a member that believes its disk to be full gives up its past, and returns.
+#[test]
+fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
+    let plan = Plan { snapshots_only: true, filled_disks: true, ..calm() };
+    let story = |s: &mut Script| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.snapshot(follower)?;
+        s.write(b"old")?;
+        s.wait(200)?;
+        s.stop(follower);
+        (0..3).try_for_each(|_| s.write(b"missed"))?;
+        s.members[follower].filled_until = u64::MAX;
+        s.boot(follower)?;
+        s.clear_disks();
+        s.settle()?;
+        s.question_the_past()
+    };
+    SEEDS.for_each(|seed| must_hold(play(seed, &plan, &story)));
+}

@@ -163,8 +163,8 @@ fn transfer(shell: &Shell, new: &Subtree, target: &Location, walk_options: WalkO
     if let Some(path) = new.keys().find(is_taken) {
         return Err(Kind::Usage.because(format!("{} is ephemeral: it belongs to its session", target.name(path))));
     }
-    let (mut steps, undeletable) = (plan(&old, new), plan::with_ephemerals_below(&old));
-    steps.retain(|(path, step)| !matches!(step, CopyStep::Delete(_)) || deletes && !undeletable.contains(path));
+    let mut steps = plan(&old, new);
+    steps.retain(|(_, step)| !matches!(step, CopyStep::Delete(_)) || deletes);
     if let Location::Znodes(client, root) = target
         && walk_options.acl
     {

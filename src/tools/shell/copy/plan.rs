@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_history::undo::{Edit, Node, compare};
 use ringkeeper_wire::base::{Acl, Stat};
-
-use crate::shell::paths::ancestors;
 
 /// By the path below its root, which is `/`. A parent comes before its children. Empty if the root does not exist.
 pub type Subtree = BTreeMap<String, CopyNode>;
@@ -25,6 +24,26 @@ impl CopyNode {
 
     pub fn is_ephemeral(&self) -> bool {
         self.stat.ephemeral_owner.0 != 0
+    }
+}
+
+impl Node for CopyNode {
+    fn is_ephemeral(&self) -> bool {
+        CopyNode::is_ephemeral(self)
+    }
+
+    /// A file cannot tell null from empty.
+    fn has_value_of(&self, other: &CopyNode) -> bool {
+        self.bytes() == other.bytes()
+    }
+
+    fn has_acl_of(&self, other: &CopyNode) -> bool {
+        self.acl.is_empty() || other.acl.is_empty() || BTreeSet::from_iter(&self.acl) == BTreeSet::from_iter(&other.acl)
+    }
+
+    /// A copy refuses such a source as a whole, and `diff` writes nothing.
+    fn is_redacted(&self) -> bool {
+        false
     }
 }
 
@@ -50,31 +69,19 @@ impl CopyStep<'_> {
 pub type Plan<'a> = Vec<(&'a str, CopyStep<'a>)>;
 
 /// The steps that turn `old` into `new`. Ephemeral znodes belong to their sessions: they are not copied, changed or
-/// deleted.
+/// deleted, and their parents stay.
 pub fn plan<'a>(old: &'a Subtree, new: &'a Subtree) -> Plan<'a> {
+    let by_path = |tree: &'a Subtree| tree.iter().map(|(path, node)| (path.as_str(), node)).collect();
     let mut steps = Plan::new();
-    for (path, new) in new.iter().filter(|(_, entry)| !entry.is_ephemeral()) {
-        let Some(old) = old.get(path) else {
-            steps.push((path, CopyStep::Create(new)));
-            continue;
-        };
-        if old.is_ephemeral() {
-            continue;
-        }
-        if old.bytes() != new.bytes() {
-            steps.push((path, CopyStep::Set { old, new }));
-        }
-        if !old.acl.is_empty() && !new.acl.is_empty() && BTreeSet::from_iter(&old.acl) != BTreeSet::from_iter(&new.acl)
-        {
-            steps.push((path, CopyStep::SetAcl { old, new }));
+    for (path, edit) in compare(&by_path(new), &by_path(old), [&[], &[]]).edits {
+        match edit {
+            Edit::Create(node) => steps.push((path, CopyStep::Create(node))),
+            Edit::Change { present: old, wanted: new, sets_value, sets_acl } => {
+                steps.extend(sets_value.then_some((path, CopyStep::Set { old, new })));
+                steps.extend(sets_acl.then_some((path, CopyStep::SetAcl { old, new })));
+            }
+            Edit::Delete(node) => steps.extend((!new.contains_key(path)).then_some((path, CopyStep::Delete(node)))),
         }
     }
-    let gone = old.iter().rev().filter(|(path, entry)| !entry.is_ephemeral() && !new.contains_key(*path));
-    steps.extend(gone.map(|(path, entry)| (path.as_str(), CopyStep::Delete(entry))));
     steps
-}
-
-/// The znodes that cannot be deleted, because an ephemeral one is below them.
-pub fn with_ephemerals_below(tree: &Subtree) -> BTreeSet<&str> {
-    tree.iter().filter(|(_, entry)| entry.is_ephemeral()).flat_map(|(path, _)| ancestors(path)).collect()
 }

@@ -4,11 +4,11 @@ use ringkeeper_client::parse_address;
 use ringkeeper_zab::View;
 use serde_json::json;
 
-use super::super::admin::{AdminAddress, Identity};
 use super::super::ask::Srvr;
 use super::super::observe::Admin;
 use super::super::screen;
 use super::*;
+use crate::admin::{AdminAddress, Identity};
 
 /// Each word is a member: its state, with `-N` if it is so far behind, and `!` if its disk hangs.
 fn ensemble(states: &str) -> Observed {

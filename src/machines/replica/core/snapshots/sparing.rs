@@ -1,8 +1,8 @@
-//! The regular purge spares the files of the history (`ringkeeper.historyHours`), while the disk has ample room.
+//! The regular purge spares the files of the history (`ringkeeper.historyHours`). The purge for room takes them last.
 //!
 //! Only the driver knows their sizes and times, so a purge asks it. Sparing can only keep more than recovery needs.
 
-use ringkeeper_state::journal::{Reach, Spared, Standing};
+use ringkeeper_state::journal::{Spared, Standing, Succession};
 use ringkeeper_wire::base::{Instant, Zxid};
 
 use super::Snapshots;
@@ -22,7 +22,11 @@ pub(super) struct Sparing {
 
 impl Snapshots {
     fn may_spare(&self) -> bool {
-        self.sparing.is_on && self.space.is_ample()
+        self.sparing.is_on && (self.space.is_ample() || !self.space.keeps_files)
+    }
+
+    pub fn holds_spared(&self) -> bool {
+        self.sparing.holds_files
     }
 
     /// What was spared goes at once when it may not stay, even if no purge is due for hours.
@@ -61,16 +65,22 @@ impl Replica {
         sparing.answer = sparing.asked.take().map(|_| spared);
     }
 
+    /// To be carried out before the disk effects so far.
+    #[doc(hidden)]
+    pub fn take_succession(&mut self) -> Option<Succession> {
+        self.core.succession.take()
+    }
+
     /// `None` while the disk has no history that counts: it is damaged, or being replaced.
     #[doc(hidden)]
     pub fn standing(&self) -> Option<Standing> {
         let (journal, snapshots) = (&self.core.journal, &self.core.snapshots);
         let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
         (self.core.past.is_same() && !self.core.is_damaged()).then(|| Standing {
-            durable: Reach { journal: journal.identity(), floor: journal.floor(), through: journal.last_durable() },
+            durable: self.core.reach(),
             committed: is_sure.then_some(self.core.last_committed),
             segment: journal.landed_in().map_or(journal.floor(), |(segment, _)| segment),
-            is_short: !snapshots.space.is_ample(),
+            is_short: snapshots.space.is_exhausted(snapshots.kept.len() > snapshots.settings.retain_count),
             purge_retains: snapshots.sparing.asked.map(|_| snapshots.settings.retain_count),
         })
     }

@@ -228,6 +228,7 @@ impl Member {
 // Replacing the history.
 impl Member {
     fn on_snapshot_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) {
+        let is_identified = self.identity().is_some_and(|it| it.is_agreed);
         let sync = &mut self.role.following().sync;
         let (loaded, used) = match sync.read_snapshot(bytes, cx.now.wall) {
             Ok(Some(read)) => read,
@@ -237,7 +238,7 @@ impl Member {
         tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
         let leader = self.voting.leader();
         self.diagnostics.on_snapshot(leader, cx.now);
-        sync.compare(&loaded, self.voting.dispute_with(leader), cx.core);
+        sync.compare(&loaded, self.voting.dispute_with(leader), is_identified, cx.core);
         cx.core.replace(loaded.into(), cx.out);
         self.on_history_replaced(cx);
         cx.steps.learner(|out| self.role.learner().on_streamed(&bytes[used..], cx.now.mono, out));
@@ -261,7 +262,7 @@ impl Member {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
                     self.on_history_replaced(cx);
-                    cx.core.publish(self.snapshot_epoch().0, cx.now, cx.out);
+                    cx.core.publish_continuation(self.snapshot_epoch().0, cx.now, cx.out);
                 }
                 Err(what) => {
                     tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");

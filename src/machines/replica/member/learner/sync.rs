@@ -42,6 +42,8 @@ pub struct Synchronization {
     difference: Option<Difference>,
     /// The leader's snapshot does not continue the history on disk, which is therefore set aside.
     sets_aside: bool,
+    /// What is committed on disk may not be the past of the leader's snapshot.
+    disowns_past: bool,
     /// The last zxid before NEWLEADER, which is acknowledged when everything up to here is on disk.
     ends_at: Zxid,
     /// The state at the end of the synchronization is on disk as a snapshot.
@@ -77,13 +79,14 @@ impl Synchronization {
     }
 
     /// Notes whether the leader's snapshot takes away something that this server has. `disputed`: a transaction of this
-    /// leader that gave another digest here.
-    pub fn compare(&mut self, theirs: &Loaded, disputed: Option<Zxid>, core: &Core) {
+    /// leader that gave another digest here. `is_identified`: the ensemble has an identity, so the leader is of the same one.
+    pub fn compare(&mut self, theirs: &Loaded, disputed: Option<Zxid>, is_identified: bool, core: &Core) {
         let last = core.last_proposed;
         // The beginning of an epoch is no transaction: a snapshot may lie before it.
         let is_shorter = theirs.zxid < last && last.counter() > 0;
         self.sets_aside =
             last > Zxid::ZERO && (disputed.is_some() || is_shorter || !theirs.tree.may_continue(&core.tree, last));
+        self.disowns_past = disputed.is_some() || self.sets_aside && !is_identified;
     }
 
     /// A transaction has been applied. `is_advice`: the leader is Apache's, whose digests are sometimes wrong.
@@ -162,7 +165,10 @@ impl Synchronization {
                 if self.sets_aside {
                     core.set_history_aside(out);
                 }
-                core.publish(learner.epoch(), *now, out);
+                match self.disowns_past {
+                    true => core.publish(learner.epoch(), *now, out),
+                    false => core.publish_continuation(learner.epoch(), *now, out),
+                }
             }
             _ => {}
         }

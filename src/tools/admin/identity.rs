@@ -5,12 +5,12 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ringkeeper_client::{Error, Options, http, parse_address};
+use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
-use super::ask;
-use crate::admin_list;
+use crate::status::ask;
 
 const APACHES_MAXBUFFER: u64 = 0xfffff;
 
@@ -23,16 +23,29 @@ pub struct AdminAddress {
 
 impl AdminAddress {
     pub fn parse_list(list: &str) -> Result<Vec<AdminAddress>, String> {
-        admin_list::parse(list)?.into_iter().map(AdminAddress::parse).collect()
+        let ports = Vec::from_iter(list.split(',').map(str::trim).filter(|port| !port.is_empty()));
+        if ports.is_empty() {
+            return Err("--admin names no admin port".to_owned());
+        }
+        ports.into_iter().map(AdminAddress::parse).collect()
     }
 
-    fn parse(text: &str) -> Result<AdminAddress, String> {
+    pub fn parse(text: &str) -> Result<AdminAddress, String> {
         let scheme = ["http://", "https://"].into_iter().find(|it| text.starts_with(it)).unwrap_or_default();
         Ok(AdminAddress { scheme, at: parse_address(text[scheme.len()..].trim_end_matches('/'), http::ADMIN_PORT)? })
     }
 
     pub fn usual(host: &str) -> AdminAddress {
         AdminAddress { scheme: "", at: PeerAddress { host: host.to_owned(), port: http::ADMIN_PORT } }
+    }
+
+    /// An admin port that the server at this one has named, as it is reached from here. Its localhost need not be ours.
+    pub fn towards(&self, named: PeerAddress) -> AdminAddress {
+        let is_beside_it = http::is_on_this_host(&named) && !http::is_on_this_host(&self.at);
+        AdminAddress {
+            scheme: self.scheme,
+            at: if is_beside_it { PeerAddress { port: named.port, ..self.at.clone() } } else { named },
+        }
     }
 
     /// The same port of another host.
@@ -63,6 +76,11 @@ pub struct Identity {
     pub jute_maxbuffer: Option<u64>,
     /// Why clients should not go there.
     pub unready: Option<String>,
+    pub ensemble: Provenance,
+    /// In seconds, by the names of their metrics. -1: there is none.
+    pub ages: BTreeMap<String, i64>,
+    /// Of both kinds, as far as they are known.
+    pub(super) client_ports: Vec<u16>,
     election_port: Option<u16>,
 }
 
@@ -89,6 +107,9 @@ impl Identity {
             id,
             list,
             is_list_current: true,
+            ensemble: Provenance { identity: text(&told["ensemble"]), name: text(&told["name"]).unwrap_or_default() },
+            ages: serde_json::from_value(told["ages"].clone()).unwrap_or_default(),
+            client_ports: ["client_port", "secure_client_port"].iter().filter_map(|it| port(&told[it])).collect(),
             client_port: port(&told[if is_tls { "secure_client_port" } else { "client_port" }]),
             admin_ports: admin_ports.filter_map(admin_port).collect(),
             version: text(&told["version"]),
@@ -111,10 +132,12 @@ impl Identity {
         });
         let plain_port = || port(&optional("/commands/configuration")["client_port"]);
         let only_port = || port(&optional("/api/own/pulse")["answer"]["client_port"]);
+        let client_port = options.tls.is_none().then(|| plain_port().or_else(only_port)).flatten();
         Ok(Identity {
             id: server_id(&state["myid"]),
             list: View::parse(&lines.collect::<String>()).ok().filter(|list| !list.members.is_empty()),
-            client_port: options.tls.is_none().then(|| plain_port().or_else(only_port)).flatten(),
+            client_port,
+            client_ports: client_port.into_iter().collect(),
             version: text(&optional("/commands/environment")["zookeeper.version"]),
             zxid: text(&state["last_zxid"]),
             jute_maxbuffer: match properties["jute.maxbuffer"].as_str() {

@@ -1,0 +1,61 @@
+//! Keeps the past of forgotten paths out of `/backup/transactions`.
+//!
+//! A record cannot be left out or blanked, because digests chain them. So only a caller that follows gets such records: it
+//! has just had the state before them, and sees each value as it is written. Any other caller must take a new snapshot.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use axum::http::request::Parts;
+use ringkeeper_config::history_bounds;
+use ringkeeper_history::{Bounds, writes_any};
+use ringkeeper_wire::base::{Id, Zxid};
+use ringkeeper_wire::codec::{Reader, txn};
+
+use super::{Caller, Control};
+use crate::{Effective, locked};
+
+const FOLLOWERS_MAX: usize = 64;
+/// Long enough to download and load a snapshot.
+const PAUSE_MAX: Duration = Duration::from_secs(600);
+
+/// A caller, and the state that it has.
+type Follower = (IpAddr, Vec<Id>, Zxid);
+
+#[derive(Default)]
+pub(crate) struct Forgetting {
+    pub effective: OnceLock<Effective>,
+    followers: Mutex<VecDeque<(Follower, Instant)>>,
+}
+
+impl Control {
+    fn follower(&self, request: &Parts, zxid: Zxid) -> Follower {
+        (Caller::of(request).address.ip(), self.identify(request).unwrap_or_default(), zxid)
+    }
+
+    /// The caller may go on from `zxid`, once.
+    pub(super) fn note_follower(&self, request: &Parts, zxid: Zxid) {
+        let mut followers = locked(&self.forgetting.followers);
+        followers.push_front((self.follower(request, zxid), Instant::now()));
+        followers.truncate(FOLLOWERS_MAX);
+    }
+
+    /// Whether the caller has followed up to `zxid`.
+    pub(super) fn take_follower(&self, request: &Parts, zxid: Zxid) -> bool {
+        let (mut followers, caller) = (locked(&self.forgetting.followers), self.follower(request, zxid));
+        let at = followers.iter().position(|(it, since)| *it == caller && since.elapsed() < PAUSE_MAX);
+        at.and_then(|at| followers.remove(at)).is_some()
+    }
+
+    pub(super) fn history_bounds(&self) -> Bounds {
+        self.forgetting.effective.get().map_or_else(|| self.config.history_bounds(), |it| history_bounds(&locked(it)))
+    }
+}
+
+pub(super) fn shows_forgotten(answer: &[u8], bounds: &Bounds) -> bool {
+    let mut reader = Reader::new(answer);
+    let is_harmless = |record| txn::decode(record).is_ok_and(|it| !writes_any(&it.txn, |path| bounds.forgets(path)));
+    !bounds.forgotten.is_empty() && !std::iter::from_fn(|| reader.buffer().ok()?).all(is_harmless)
+}

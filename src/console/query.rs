@@ -1,0 +1,279 @@
+//! Runs a question about the past on a thread of its own, within a share of the memory.
+//!
+//! A request keeps its [`Turn`] until the last bytes of its answer are on their way.
+
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use axum::body::Body;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use ringkeeper_config::{ConsoleMode, history_bounds};
+use ringkeeper_history::answers::{Known, STALE};
+use ringkeeper_history::records::{self, Record};
+use ringkeeper_history::{Asker, Error, Present, Source, committed};
+use ringkeeper_state::journal::Standing;
+use ringkeeper_state::tree::acl::SUPER;
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{Acl, Zxid, limits};
+use serde::Serialize;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
+
+use super::user::User;
+use super::{forbidden, locked};
+use crate::control::Failure;
+
+static TURNS: Semaphore = Semaphore::const_new(2);
+/// Slow readers cannot keep the super user out.
+static SUPER_TURNS: Semaphore = Semaphore::const_new(1);
+
+/// A page may weigh this part of the tree's limit. A query takes up to twice its page, so all turns together stay within
+/// the memory of the second tree.
+const TREE_PARTS: u64 = 8;
+const PAGE_BYTES_MIN: u64 = 4 << 20;
+const PAGE_BYTES_MAX: u64 = 256 << 20;
+/// An answer in JSON is one page.
+const JSON_BYTES_MAX: usize = 64 << 20;
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// A query ends before its request does, so that it can answer with what it has found.
+const QUERY_TIME: Duration = Duration::from_millis(limits::CONSOLE_REQUEST_MS - 5_000);
+
+/// How long a follower's disk is given for what the others have committed already.
+const CATCH_UP: Duration = Duration::from_secs(2);
+
+/// What a query returns.
+pub(super) trait Found: AsMut<Known> + Serialize + Send + 'static {}
+
+impl<T: AsMut<Known> + Serialize + Send + 'static> Found for T {}
+
+#[derive(Clone)]
+pub(super) struct Turn {
+    user: User,
+    is_super: bool,
+    deadline: Instant,
+    pub page_bytes: usize,
+    _permit: Arc<SemaphorePermit<'static>>,
+}
+
+impl Turn {
+    pub async fn take(user: &User) -> Result<Turn, Failure> {
+        let (control, deadline) = (&user.console.control, Instant::now() + QUERY_TIME);
+        let is_super = user.ids.iter().any(|id| id.scheme == SUPER);
+        // Who has switched the console off does not expect values on this port.
+        if control.config.console.mode == ConsoleMode::Off && !is_super {
+            return Err(forbidden("with ringkeeper.console=off only the super user may read the history [RK2130]"));
+        }
+        control.admit_as_client(user.ids.clone()).await?;
+        let permit = tokio::select! {
+            biased;
+            Ok(permit) = SUPER_TURNS.acquire(), if is_super => permit,
+            Ok(permit) = TURNS.acquire() => permit,
+            () = tokio::time::sleep_until(deadline.into()) => {
+                return Err(unavailable("other callers are reading the history: ask again, or as the super user [RK2133]"));
+            }
+        };
+        let tree_bytes = control.machines.replica(|replica, _, _| replica.restore_limits().tree_bytes).await?;
+        let page_bytes = (tree_bytes / TREE_PARTS).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as usize;
+        Ok(Turn { user: user.clone(), is_super, deadline, page_bytes, _permit: Arc::new(permit) })
+    }
+
+    /// An answer of one page, within the time of a request.
+    pub async fn ask<T: Found>(
+        &self,
+        query: impl FnOnce(&Source<'_>, Option<&dyn Asker>) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let ((answer, answered), deadline) = (oneshot::channel(), self.deadline);
+        let work = move |source: Result<Source<'_>, Error>, asker: Option<&dyn Asker>, doubt: Option<String>| {
+            let is_over = || answer.is_closed() || Instant::now() > deadline;
+            let found = source.and_then(|source| {
+                let mut source = source;
+                (source.is_over, source.answer_bytes_max) = (&is_over, source.answer_bytes_max.min(JSON_BYTES_MAX));
+                query(&source, asker)
+            });
+            let _ = answer.send(with_doubt(found, doubt));
+        };
+        self.open(work).await?;
+        answered.await.map_err(unavailable)?
+    }
+
+    /// An answer of any length and duration, as [`records`].
+    pub async fn stream<T: Found>(
+        self,
+        query: impl FnOnce(&Source<'_>, Option<&dyn Asker>, &mut Sender) -> Result<T, Error> + Send + 'static,
+    ) -> Result<Response, Failure> {
+        let (mut sender, response) = self.sender(records::CONTENT_TYPE);
+        let work = move |source: Result<Source<'_>, Error>, asker: Option<&dyn Asker>, doubt: Option<String>| {
+            let chunks = sender.chunks.clone();
+            let is_over = || chunks.is_closed();
+            let found = source.and_then(|source| {
+                let mut source = source;
+                source.is_over = &is_over;
+                query(&source, asker, &mut sender)
+            });
+            sender.put(&match with_doubt(found, doubt) {
+                Ok(rest) => Record::End(200, serde_json::to_string(&rest).expect("its keys are strings")),
+                Err(Failure { status, error }) => Record::End(status.as_u16(), error),
+            });
+            let _ = sender.flush();
+        };
+        self.open(work).await?;
+        Ok(response)
+    }
+
+    /// Encodes no faster than the caller reads.
+    pub fn json(self, answer: impl Serialize + Send + 'static) -> Result<Response, Failure> {
+        let (mut sender, response) = self.sender("application/json");
+        self.spawn(move || _ = serde_json::to_writer(&mut sender, &answer).map(|()| sender.flush()))?;
+        Ok(response)
+    }
+
+    fn sender(&self, content_type: &'static str) -> (Sender, Response) {
+        let (chunks, mut next) = mpsc::channel(1);
+        let body = Body::from_stream(futures_util::stream::poll_fn(move |cx| next.poll_recv(cx)));
+        (Sender { chunks, buffer: Vec::new() }, ([(header::CONTENT_TYPE, content_type)], body).into_response())
+    }
+
+    /// `work` also gets a sentence if this member may lack the newest changes.
+    async fn open(
+        &self,
+        work: impl FnOnce(Result<Source<'_>, Error>, Option<&dyn Asker>, Option<String>) + Send + 'static,
+    ) -> Result<(), Failure> {
+        let (user, control, page_bytes) = (&self.user, &self.user.console.control, self.page_bytes);
+        let (standing, bounds) = (standing(user).await?, history_bounds(&locked(&user.console.effective)));
+        let newest_writers = control.machines.replica(|replica, _, _| replica.newest_writer_notes()).await?;
+        let mut files = control.config.history_files();
+        files.may_write = !standing.is_short;
+        let visitor = (!self.is_super && !control.auth.skip_acl)
+            .then(|| Visitor { user: user.clone(), runtime: Handle::current() });
+        self.spawn(move || {
+            let reach = committed::part_of(&files, standing.durable, standing.committed);
+            let source = reach.ok_or(Error::Empty).map(|reach| {
+                let mut source = Source::new(&files, reach, &bounds, clock::now().wall);
+                (source.answer_bytes_max, source.newest_writers) = (page_bytes, &newest_writers);
+                source
+            });
+            work(source, visitor.as_ref().map(|it| it as _), reach.and_then(|it| doubt(standing, it.through)));
+        })
+    }
+
+    fn spawn(&self, work: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
+        let turn = self.clone();
+        let thread = std::thread::Builder::new().name("history-query".to_owned()).spawn(move || {
+            ringkeeper_sys::priority::lower();
+            work();
+            drop(turn);
+        });
+        thread.map(drop).map_err(|why| unavailable(format!("no thread for the query: {why}")))
+    }
+}
+
+/// The body of an answer. It blocks while the caller does not read.
+pub(super) struct Sender {
+    chunks: mpsc::Sender<io::Result<Bytes>>,
+    buffer: Vec<u8>,
+}
+
+impl Sender {
+    /// The query notices by itself that the caller has gone.
+    pub fn put(&mut self, record: &Record) {
+        record.put(&mut self.buffer);
+        let _ = self.flush_if_full();
+    }
+
+    fn flush_if_full(&mut self) -> io::Result<()> {
+        if self.buffer.len() >= CHUNK_BYTES { self.flush() } else { Ok(()) }
+    }
+}
+
+impl Write for Sender {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.buffer.extend_from_slice(bytes);
+        self.flush_if_full().map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let send = |chunk| self.chunks.blocking_send(Ok(Bytes::copy_from_slice(chunk)));
+        let sent = self.buffer.chunks(2 * CHUNK_BYTES).try_for_each(send);
+        self.buffer.clear();
+        sent.or(Err(io::ErrorKind::BrokenPipe.into()))
+    }
+}
+
+fn unavailable(why: impl ToString) -> Failure {
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
+}
+
+fn with_doubt<T: Found>(found: Result<T, Error>, doubt: Option<String>) -> Result<T, Failure> {
+    let mut found = found.map_err(failure)?;
+    found.as_mut().caveats.extend(doubt);
+    Ok(found)
+}
+
+/// Once the disk has all that was committed before this call, or after [`CATCH_UP`].
+async fn standing(user: &User) -> Result<Standing, Failure> {
+    let (began, mut due) = (Instant::now(), None);
+    loop {
+        let standing = user.console.control.machines.replica(|replica, _, _| replica.standing()).await?;
+        let why = "this server's data is being replaced: ask again later, or ask another member [RK2131]";
+        let standing = standing.ok_or_else(|| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why))?;
+        let due = *due.get_or_insert(standing.committed);
+        if !due.is_some_and(|due| lacks(standing.durable.through, due)) || began.elapsed() > CATCH_UP {
+            return Ok(Standing { committed: due.min(standing.committed), ..standing });
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// The zxid that begins an epoch is on no disk.
+fn lacks(through: Zxid, committed: Zxid) -> bool {
+    through < committed && committed.counter() != 0
+}
+
+fn doubt(standing: Standing, through: Zxid) -> Option<String> {
+    let why = match standing.committed {
+        None => " has no leader",
+        Some(committed) if lacks(through, committed) => "'s disk is behind",
+        Some(_) => return None,
+    };
+    Some(format!("{STALE}{why}: changes after zxid {through} are not known."))
+}
+
+fn failure(error: Error) -> Failure {
+    let status = match error {
+        Error::Off | Error::Hidden(_) => StatusCode::FORBIDDEN,
+        Error::TooOld { .. } | Error::Forgotten(_) => StatusCode::GONE,
+        Error::TooNew { .. } | Error::TooLarge { .. } => StatusCode::BAD_REQUEST,
+        Error::Empty | Error::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+        Error::Damaged(_) | Error::NoSnapshot(_) | Error::Unreadable(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    Failure::new(status, error.to_string())
+}
+
+/// A user, for the query's thread.
+struct Visitor {
+    user: User,
+    runtime: Handle,
+}
+
+impl Asker for Visitor {
+    fn may(&self, acl: &[Acl], permission: i32) -> bool {
+        self.user.may(acl, permission)
+    }
+
+    fn present(&self, paths: &[&str]) -> Result<Vec<Present>, Error> {
+        let mut found = Vec::with_capacity(paths.len());
+        for some in paths.chunks(limits::CONSOLE_SLICE as usize) {
+            let some = Vec::from_iter(some.iter().map(|path| path.to_string()));
+            let slice = self
+                .user
+                .console
+                .slice(0, move |shard| Vec::from_iter(some.iter().map(|it| Present::of(shard.tree(), it))));
+            found.extend(self.runtime.block_on(slice).map_err(|why| Error::Unreadable(why.error))?);
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,106 @@
+//! The committed past from before a synchronization that has replaced the journal.
+//!
+//! The old files get second names in folders that no start reads. A note, named after the new journal's floor, says how
+//! much of them was committed. The notes form a chain, which ends where the data was replaced by other data.
+//!
+//! ```text
+//!   "rkearl" 0 1 | the old journal's identity u64 | its floor u64 | zxid i64 | crc32c of all before it u32
+//! ```
+
+use std::collections::BTreeSet;
+use std::io;
+
+use ringkeeper_state::journal::{Reach, SegmentId, Succession};
+use ringkeeper_state::snapshot;
+use ringkeeper_wire::base::Zxid;
+
+use crate::files::{Files, Folder};
+use crate::timeline::Timeline;
+use crate::{Error, Source, committed};
+
+const PREFIX: &str = "earlier.";
+const MAGIC: &[u8; 8] = b"rkearl\0\x01";
+
+pub fn note_name(floor: SegmentId) -> String {
+    format!("{PREFIX}{:016x}", floor.0)
+}
+
+fn encode(Reach { journal, floor, through }: Reach) -> Vec<u8> {
+    let mut bytes = [*MAGIC, journal.to_le_bytes(), floor.0.to_le_bytes(), through.0.to_le_bytes()].concat();
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    bytes
+}
+
+/// The committed part of the journal that the one with this floor has replaced.
+pub(crate) fn before(files: &dyn Files, floor: SegmentId) -> Option<Reach> {
+    let bytes = files.whole(&note_name(floor)).ok()?;
+    let [_, journal, older, through] = bytes.as_chunks().0.first_chunk()?.map(u64::from_le_bytes);
+    let reach = Reach { journal, floor: SegmentId(older), through: Zxid(through as i64) };
+    (bytes == encode(reach) && reach.floor < floor).then_some(reach)
+}
+
+/// The files that a driver links into the earlier folders, and the note that it writes then.
+pub struct Kept {
+    pub snapshots: Vec<Zxid>,
+    pub segments: Vec<SegmentId>,
+    pub note: Vec<u8>,
+}
+
+/// Removes the note that an abandoned attempt may have left, and says what is to be kept.
+pub fn prepare(files: &dyn Files, Succession { floor, earlier }: Succession) -> io::Result<Option<Kept>> {
+    files.remove(Folder::History, &note_name(floor));
+    let Some(old) = earlier else { return Ok(None) };
+    let through = committed::read(files, old.journal).unwrap_or(Zxid::NONE).min(old.through);
+    let snapshots = files.snapshots(Folder::Snapshots)?.into_iter().filter(|zxid| *zxid <= through).collect();
+    let segments = files.names(Folder::Journal)?.into_iter().filter_map(|name| SegmentId::from_file_name(&name));
+    let segments = segments.filter(|id| (old.floor..floor).contains(id) && through != Zxid::NONE).collect();
+    Ok(Some(Kept { snapshots, segments, note: encode(Reach { through, ..old }) }))
+}
+
+/// All files of this module.
+pub fn list(files: &dyn Files) -> Vec<(Folder, String)> {
+    let mut found = Vec::new();
+    let kinds =
+        [(Folder::EarlierSnapshots, "snapshot."), (Folder::EarlierJournal, "journal."), (Folder::History, PREFIX)];
+    for (folder, prefix) in kinds {
+        let names = files.names(folder).unwrap_or_default().into_iter();
+        found.extend(names.filter(|name| name.starts_with(prefix)).map(|name| (folder, name)));
+    }
+    found
+}
+
+impl Source<'_> {
+    /// Deletes the earlier files that are beyond the bounds. `listed` must be older than this source, so that it has none of
+    /// a later synchronization.
+    pub fn drop_unneeded(&self, listed: &[(Folder, String)]) -> Result<(), Error> {
+        let needs_some = self.bounds.is_on() && !listed.is_empty();
+        let needed = if needs_some { Timeline::survey(self)?.earlier_files() } else { BTreeSet::new() };
+        listed.iter().filter(|(_, name)| !needed.contains(name)).for_each(|(at, name)| self.files.remove(*at, name));
+        Ok(())
+    }
+}
+
+impl Timeline<'_> {
+    /// Of each earlier journal two snapshots stay: the oldest for the reach, and the newest for speed.
+    fn earlier_files(&self) -> BTreeSet<String> {
+        let (files, mut needed, mut room) = (self.source.files, BTreeSet::new(), self.source.bounds.bytes);
+        let heads = Vec::from_iter(self.snapshots.iter().filter_map(|zxid| self.head(*zxid)));
+        let mut oldest = self.source.floor;
+        for reach in &self.journals[1..] {
+            let mut own = heads.iter().filter(|head| head.floor == reach.floor).map(|head| head.zxid);
+            let mut has_base = self.begins_empty() && reach.floor.0 == 0;
+            for zxid in own.next().into_iter().chain(own.next_back()) {
+                let bytes = files.open_snapshot(zxid).and_then(|file| file.length()).unwrap_or(0);
+                if let Some(left) = room.checked_sub(bytes) {
+                    (room, has_base) = (left, true);
+                    needed.insert(snapshot::file_name(zxid));
+                }
+            }
+            oldest = if has_base { reach.floor } else { oldest };
+        }
+        let segments = self.segments.iter().filter(|it| (oldest..self.source.floor).contains(&it.id));
+        needed.extend(segments.map(|it| it.id.file_name()));
+        needed.extend(self.journals.iter().filter(|it| it.floor > oldest).map(|it| note_name(it.floor)));
+        needed
+    }
+}

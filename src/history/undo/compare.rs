@@ -1,0 +1,88 @@
+//! What differs between two subtrees, for `undo`, `restore --path`, `cp`, `sync` and `diff`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringkeeper_wire::base::path;
+
+use super::{Reason, upwards};
+
+/// A znode, or what stands for one in a file.
+pub trait Node {
+    fn is_ephemeral(&self) -> bool;
+    fn has_value_of(&self, other: &Self) -> bool;
+    fn has_acl_of(&self, other: &Self) -> bool;
+    /// Whether its ACL lacks the hashes of passwords, and so must not be written.
+    fn is_redacted(&self) -> bool;
+}
+
+pub enum Edit<'a, N> {
+    Create(&'a N),
+    Change { present: &'a N, wanted: &'a N, sets_value: bool, sets_acl: bool },
+    Delete(&'a N),
+}
+
+pub struct Comparison<'a, N> {
+    /// Creations and changes with parents first, then deletions with children first.
+    pub edits: Vec<(&'a str, Edit<'a, N>)>,
+    pub left_out: BTreeMap<&'a str, Reason>,
+}
+
+/// What turns `present` into `wanted`. Ephemeral znodes, and all at and below the `hidden` paths of these two, stay.
+pub fn compare<'a, N: Node>(
+    wanted: &BTreeMap<&'a str, &'a N>,
+    present: &BTreeMap<&'a str, &'a N>,
+    hidden: [&'a [String]; 2],
+) -> Comparison<'a, N> {
+    let mut closed: BTreeSet<&str> = hidden.into_iter().flatten().map(String::as_str).collect();
+    let highest = closed.iter().filter(|it| !upwards(it).skip(1).any(|it| closed.contains(it)));
+    let mut found = Comparison { edits: Vec::new(), left_out: highest.map(|it| (*it, Reason::Hidden)).collect() };
+    let is_closed = |closed: &BTreeSet<&str>, path| !closed.is_empty() && upwards(path).any(|it| closed.contains(it));
+    for (&path, node) in wanted {
+        if !is_closed(&closed, path) && !found.make_like(path, *node, present.get(path).copied()) {
+            closed.insert(path);
+        }
+    }
+    let mut not_empty: BTreeSet<&str> = hidden[1].iter().filter_map(|it| path::parent(it)).collect();
+    for (&path, node) in present.iter().rev() {
+        if is_closed(&closed, path) || wanted.get(path).is_some_and(|it| !it.is_ephemeral()) {
+            // It stays, or is changed above.
+        } else if node.is_ephemeral() {
+            found.left_out.insert(path, Reason::IsEphemeral);
+        } else if not_empty.contains(path) {
+            found.left_out.insert(path, Reason::NotEmpty);
+        } else {
+            found.left_out.remove(path);
+            found.edits.push((path, Edit::Delete(node)));
+            continue;
+        }
+        not_empty.extend(path::parent(path));
+    }
+    found
+}
+
+impl<'a, N: Node> Comparison<'a, N> {
+    /// Returns whether the znode can have children afterwards.
+    fn make_like(&mut self, path: &'a str, wanted: &'a N, present: Option<&'a N>) -> bool {
+        let mut leave = |why| _ = self.left_out.insert(path, why);
+        if wanted.is_ephemeral() {
+            if !present.is_some_and(N::is_ephemeral) {
+                leave(Reason::WasEphemeral);
+            }
+            return true;
+        }
+        match present {
+            Some(present) if present.is_ephemeral() => leave(Reason::Taken),
+            None if wanted.is_redacted() => leave(Reason::HiddenAcl),
+            None => self.edits.push((path, Edit::Create(wanted))),
+            Some(present) => match (!wanted.has_value_of(present), !wanted.has_acl_of(present)) {
+                (false, false) => {}
+                // The old value under the new ACL could be read by more clients than ever.
+                (_, true) if wanted.is_redacted() => leave(Reason::HiddenAcl),
+                (sets_value, sets_acl) => {
+                    self.edits.push((path, Edit::Change { present, wanted, sets_value, sets_acl }))
+                }
+            },
+        }
+        present.map_or(!wanted.is_redacted(), |it| !it.is_ephemeral())
+    }
+}

@@ -1,0 +1,49 @@
+//! Keeps the files of the committed past when a synchronization replaces the journal; see [`earlier`].
+
+use std::{fs, io};
+
+use ringkeeper_config::history_files::HistoryFiles;
+use ringkeeper_history::Folder;
+use ringkeeper_history::earlier::{self, Kept};
+use ringkeeper_state::journal::Succession;
+use ringkeeper_sys::durable;
+
+use super::files::{DataDirs, error_with_advice};
+
+impl DataDirs {
+    #[doc(hidden)]
+    pub fn history_files(&self) -> HistoryFiles {
+        HistoryFiles::in_folders(self.snapshot_folder().into(), self.journal_folder().into())
+    }
+}
+
+/// Blocks. A failure costs only history, and does not stop the synchronization.
+pub fn keep(dirs: &DataDirs, succession: Succession) {
+    if let Err(error) = link_all(dirs, succession) {
+        let error = error_with_advice(&error);
+        tracing::warn!(code = "RK2106", error, "cannot keep the history from before this synchronization");
+    }
+}
+
+fn link_all(dirs: &DataDirs, succession: Succession) -> io::Result<()> {
+    let mut files = dirs.history_files();
+    files.may_write = true;
+    let Some(Kept { snapshots, segments, note }) = earlier::prepare(&files, succession)? else { return Ok(()) };
+    if segments.is_empty() && files.earlier_folders().is_empty() {
+        return Ok(());
+    }
+    let snapshots = Vec::from_iter(snapshots.into_iter().map(|zxid| dirs.snapshot_path(zxid)));
+    let segments = Vec::from_iter(segments.into_iter().map(|id| dirs.segment_path(id)));
+    for (folder, paths) in [(Folder::EarlierSnapshots, snapshots), (Folder::EarlierJournal, segments)] {
+        let folder = files.folder(folder);
+        durable::create_durably(folder)?;
+        for path in paths {
+            let to = folder.join(path.file_name().unwrap_or_default());
+            // An abandoned attempt may have left this name.
+            let _ = fs::remove_file(&to);
+            fs::hard_link(path, to)?;
+        }
+        durable::sync_directory(folder)?;
+    }
+    durable::replace(&files.folder(Folder::History).join(earlier::note_name(succession.floor)), &note)
+}

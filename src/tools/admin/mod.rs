@@ -1,0 +1,83 @@
+//! Finds the admin ports that a command asks: those of `--admin`, or the usual one on the hosts of `--server`.
+
+mod identity;
+mod same_ensemble;
+
+use std::time::Duration;
+
+pub use identity::{AdminAddress, Identity, seen_from};
+use ringkeeper_client::Options;
+use ringkeeper_client::roll::at_once;
+pub use same_ensemble::{check_same_ensemble, check_without_session};
+
+/// How long a port may take to answer a probe, and a member to learn of a new session.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// For asking who somebody is: without the password, and without a long wait.
+pub fn probing(options: &Options) -> Options {
+    Options { login: None, connect_timeout: options.connect_timeout.min(PATIENCE), ..options.clone() }
+}
+
+pub struct AdminPorts {
+    pub addresses: Vec<AdminAddress>,
+    /// Nobody has named them. Another program or server may be there, and must get no password.
+    pub is_guess: bool,
+}
+
+impl AdminPorts {
+    /// `list`: the value of `--admin`.
+    pub fn new(options: &Options, list: Option<&str>) -> Result<AdminPorts, String> {
+        let usual = || Ok(options.servers.iter().map(|server| AdminAddress::usual(&server.host)).collect());
+        let mut addresses = list.map_or_else(usual, AdminAddress::parse_list)?;
+        addresses.dedup();
+        Ok(AdminPorts { addresses, is_guess: list.is_none() })
+    }
+
+    /// Errors: nobody answers there, or a guessed port is of a server that `--server` does not name.
+    pub fn probe(&self, options: &Options, address: &AdminAddress) -> Result<Identity, String> {
+        let identity = Identity::ask(&probing(options), address)?;
+        match &identity.client_ports[..] {
+            ports @ [port, ..] if self.is_guess && !options.servers.iter().any(|it| ports.contains(&it.port)) => Err(
+                format!("{address} belongs to the server with the client port {port}, which --server does not name"),
+            ),
+            _ => Ok(identity),
+        }
+    }
+
+    /// The first port of a ringkeeper that serves, or else the best that answers. Errors: why none does.
+    pub fn choose(&self, options: &Options) -> Result<AdminAddress, String> {
+        if let ([only], false) = (&self.addresses[..], self.is_guess) {
+            return Ok(only.clone());
+        }
+        let (mut others, mut faults) = (Vec::new(), Vec::new());
+        for address in &self.addresses {
+            match self.probe(options, address) {
+                Ok(identity) if identity.is_list_current && identity.unready.is_none() => return Ok(address.clone()),
+                Ok(identity) => others.push((!identity.is_list_current, address)),
+                Err(why) => faults.push(why),
+            }
+        }
+        others.iter().min_by_key(|it| it.0).map(|it| it.1.clone()).ok_or_else(|| faults.join("; "))
+    }
+
+    /// The other members of the ensemble of `first` that answer, those first that serve.
+    pub fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
+        let options = &probing(options);
+        let Ok(Identity { id, list: Some(list), admin_ports, ensemble, .. }) = Identity::ask(options, first) else {
+            return Vec::new();
+        };
+        let named = list.members.values().filter(|member| Some(member.id) != id).map(|member| {
+            first
+                .towards(admin_ports.get(&member.id).cloned().unwrap_or_else(|| first.on(&member.addresses[0].host).at))
+        });
+        let addresses = Vec::from_iter(self.addresses.iter().cloned().chain(named));
+        let answers: Vec<_> =
+            at_once(&addresses, |address| Some((address.clone(), Identity::ask(options, address).ok()?)));
+        let mut found = Vec::from_iter(answers.into_iter().flatten().filter(|(_, it)| {
+            it.id != id && !it.ensemble.differs_from(&ensemble) && list.members.values().any(|member| it.is(member))
+        }));
+        found.sort_by_key(|(_, it)| (it.unready.is_some(), it.id));
+        found.dedup_by_key(|(_, it)| it.id);
+        found.into_iter().map(|(address, _)| address).collect()
+    }
+}

@@ -1,0 +1,69 @@
+//! Proves that `--admin` and `--server` name one ensemble. Each may come from a flag, a variable or a profile.
+
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::{Client, Options, http};
+use ringkeeper_state::snapshot::Provenance;
+use ringkeeper_wire::base::PeerAddress;
+
+use super::{AdminAddress, Identity, PATIENCE, probing};
+use crate::operate::listed;
+use crate::operate::roll::read_list;
+use crate::status::ask::is_same;
+
+const RETRY: Duration = Duration::from_millis(50);
+
+/// A member that has the client's session also has all that was committed before that. Errors: it is not proven.
+pub fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Provenance, String> {
+    let (status, options) = (client.status(), &probing(client.options()));
+    let (identity, began) = (Identity::ask(options, admin)?, Instant::now());
+    let server = status.server.as_ref().unwrap_or(&options.servers[0]);
+    let ask = || http::request(options, &admin.to_string(), "GET", &format!("/member?session={}", status.session));
+    while let Some(has_session) = ask().ok().and_then(|it| it["has_session"].as_bool()) {
+        if has_session {
+            return Ok(identity.ensemble);
+        }
+        if began.elapsed() > PATIENCE {
+            return Err(format!(
+                "the admin port {admin}, of {}, is of another ensemble than the server {server}, or lags far behind; correct \
+                 --admin or --server",
+                identity.ensemble
+            ));
+        }
+        std::thread::sleep(RETRY);
+    }
+    if let Some(why) = &identity.unready {
+        return Err(format!("the member at {admin} may lack changes: {why}"));
+    }
+    // With local sessions, and on Apache.
+    let is_listed = read_list(client).ok().flatten().zip(identity.list.as_ref()).is_some_and(|(theirs, own)| {
+        own.members.values().any(|it| theirs.members.get(&it.id).is_some_and(|other| other.addresses == it.addresses))
+    });
+    if is_listed {
+        Ok(identity.ensemble)
+    } else {
+        check_address(options, admin, identity, "it does not know the session")
+    }
+}
+
+/// For a command that needs no session of its own. Errors: it is not proven.
+pub fn check_without_session(options: &Options, admin: &AdminAddress) -> Result<Provenance, String> {
+    let options = &Options { chroot: String::new(), ..probing(options) };
+    match Client::connect(options) {
+        Ok(client) => check_same_ensemble(&client, admin),
+        Err(why) => check_address(options, admin, Identity::ask(options, admin)?, &why.to_string()),
+    }
+}
+
+/// Whether `--server` names the very server that has this admin port. `why`: the reason that no session proves it.
+fn check_address(options: &Options, admin: &AdminAddress, identity: Identity, why: &str) -> Result<Provenance, String> {
+    let mut own = identity.client_ports.iter().map(|port| PeerAddress { port: *port, ..admin.at.clone() });
+    match own.any(|own| options.servers.iter().any(|server| is_same(options, &own, server))) {
+        true => Ok(identity.ensemble),
+        false => Err(format!(
+            "the admin port {admin}, of {}, may be of another ensemble than the server {} ({why}); correct --admin or --server",
+            identity.ensemble,
+            listed(&options.servers)
+        )),
+    }
+}

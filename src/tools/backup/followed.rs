@@ -1,0 +1,90 @@
+//! A followed directory as a source of the past, for `history`, `--at` and `inspect`.
+
+use std::path::Path;
+
+use ringkeeper_history::answers::{Changes, Known, Past};
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::{Query, UnlistedEnds};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
+
+use super::at;
+use super::directory::{Part, numbered, parts, state_at};
+use super::log::{Flaw, Frame, entries};
+pub use super::verify::directory as describe;
+
+pub fn is_one(path: &Path) -> bool {
+    numbered(path, "log").is_ok_and(|parts| parts.iter().any(|part| part.snapshot().exists()))
+}
+
+pub fn newest_tree(directory: &Path) -> Result<Tree, String> {
+    Ok(state_at(directory, None)?.tree)
+}
+
+/// Without a moment: the newest state.
+pub fn past(directory: &Path, top: &str, at: Option<Moment>, depth: Option<u32>) -> Result<Past, String> {
+    let contents = state_at(directory, at)?;
+    let (znodes, time) = (contents.subtree(top, depth), contents.time.unwrap_or_default());
+    Ok(Past { zxid: contents.zxid, time, znodes, hidden: Vec::new(), known: Known::default() })
+}
+
+/// Oldest first. Errors: a log is damaged. All else has been shown.
+pub fn each_transaction(directory: &Path, visit: &mut dyn FnMut(&Entry<'_>)) -> Result<(), String> {
+    let faults = Vec::from_iter(parts(directory)?.iter().filter_map(|part| each_of(part, visit).err()));
+    if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
+}
+
+fn each_of(part: &Part<'_>, visit: &mut dyn FnMut(&Entry<'_>)) -> Result<(), String> {
+    let mut log = part.open()?;
+    loop {
+        match log.next() {
+            Ok(Some(Frame::Records(records))) => entries(&records).try_for_each(|it| it.map(|entry| visit(&entry))),
+            Ok(Some(Frame::Time(_))) => Ok(()),
+            Ok(None) | Err(Flaw::Unfinished) => return Ok(()),
+            Err(Flaw::Damaged(why)) => Err(why),
+        }
+        .map_err(at(&part.log()))?;
+    }
+}
+
+fn is_after(header: &TxnHeader, moment: Moment) -> bool {
+    match moment {
+        Moment::Time(time) => header.time > time,
+        Moment::Zxid(zxid) => header.zxid > zxid,
+    }
+}
+
+/// The newest `wanted` changes, and one more if there is one.
+pub fn changes(directory: &Path, query: &Query, wanted: usize) -> Result<Changes, String> {
+    let (mut changes, mut known, mut unlisted) = (Vec::new(), Known::default(), None);
+    for (at, part) in parts(directory)?.iter().enumerate().rev() {
+        let (mut found, mut ends) = (Vec::new(), UnlistedEnds::default());
+        let read = each_of(part, &mut |entry| {
+            let is_after = |moment| is_after(&entry.header, moment);
+            let is_unlisted = ends.check(entry) == Some(true);
+            if query.is_of_session(&entry.header)
+                && query.since.is_none_or(is_after)
+                && !query.until.is_some_and(is_after)
+            {
+                query.select(entry, &mut found);
+                unlisted = unlisted.take().or(is_unlisted.then(|| UnlistedEnds::caveat(&entry.header)));
+            }
+            if found.len() / 2 > wanted {
+                found.drain(..found.len() - wanted - 1);
+            }
+        });
+        changes.extend(found.into_iter().rev());
+        known.caveats.extend(read.err().map(|why| format!("Changes may be missing: {why}.")));
+        let Ok(start) = part.start() else { continue };
+        known.from = Some((start.zxid, start.time));
+        if changes.len() > wanted {
+            break;
+        }
+        if (at == 0 || !start.continues) && !query.since.is_some_and(|since| start.is_at_or_before(since)) {
+            let lack = if at == 0 { "nothing" } else { "a gap" };
+            known.caveats.push(format!("The backup has {lack} before {}.", start.moment()));
+        }
+    }
+    known.caveats.extend(unlisted);
+    Ok(Changes { has_more: changes.len() > wanted, changes, next: None, known })
+}

@@ -1,0 +1,93 @@
+//! `ringkeeper backup restore --data-dir`: the first state of a new ensemble, written before its members start.
+
+use std::path::Path;
+
+use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::files;
+use ringkeeper_machines::replica::{RestoreLimits, State};
+use ringkeeper_state::journal::SegmentId;
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::SnapshotHead;
+use ringkeeper_sys::{clock, layout};
+use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
+use super::contents::Contents;
+use super::{at, note, say};
+use crate::operate::disk::{Disk, Format};
+use crate::operate::refound::{chown_to_server, lock};
+
+/// Room for the elections of the lost ensemble after the backup: a server refuses a client that has seen a later zxid.
+const EPOCHS_UNSEEN: i64 = 2048;
+
+/// `place`: a zoo.cfg or a data directory.
+pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry_run: bool) -> Result<(), String> {
+    let is_config = place.is_file() || place.extension().is_some_and(|it| it == "cfg");
+    let config = is_config.then(|| Config::inspect(&Request::file(place))).transpose().map_err(|it| it.to_string())?;
+    let (data_dir, log_dir) =
+        config.as_ref().map_or((place, place), |it| (&it.journal.data_dir, &it.journal.data_log_dir));
+    layout::check_roles(data_dir, log_dir)?;
+    layout::refuse_inner_folder(data_dir, "--data-dir")?;
+    let disk = Disk { format: Format::Ringkeeper, data_dir: data_dir.into(), log_dir: log_dir.into() };
+    check_empty(&disk)?;
+    let contents = load()?;
+    check_fit(&contents, data_dir, config.as_ref())?;
+    let what = format!("{} with {contents}, of {}", data_dir.display(), contents.ensemble);
+    let mut state = first_state(contents)?;
+    if is_dry_run {
+        say(&format!("Would prepare {what}."));
+        return Ok(());
+    }
+    let head = SnapshotHead {
+        zxid: state.zxid,
+        wall: clock::now().wall,
+        digest: state.tree.digest(),
+        max_session: SessionId::NONE,
+        floor: SegmentId(0),
+        journal: 0,
+        epoch: 0,
+    };
+    let _lock = lock(&disk)?;
+    check_empty(&disk)?;
+    ringkeeper_convert::write_snapshot(&data_dir.join(files::OURS), &head, &mut state, &mut note)
+        .map_err(|it| it.to_string())?;
+    chown_to_server(&disk)?;
+    say(&format!(
+        "Prepared {what}.\nPrepare every voter from the same backup and moment, then start them. They are a new ensemble."
+    ));
+    Ok(())
+}
+
+fn check_empty(disk: &Disk) -> Result<(), String> {
+    let mut folders =
+        [&disk.data_dir, &disk.log_dir].into_iter().flat_map(|it| [it.join(files::OURS), it.join(files::APACHE)]);
+    match folders.find(|folder| !layout::Contents::of(folder).is_empty() || folder.join("identity").exists()) {
+        Some(used) => Err(at(&used)(
+            "a server has used this folder; stop it and move the folder away, or restore without --data-dir",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn check_fit(contents: &Contents, data_dir: &Path, config: Option<&Config>) -> Result<(), String> {
+    let data_dir = std::path::absolute(data_dir).map_err(at(data_dir))?;
+    let volume = data_dir.ancestors().find_map(|it| rustix::fs::statvfs(it).ok()).filter(|it| it.f_blocks > 0);
+    let limits = RestoreLimits {
+        tree_bytes: config.map(|it| it.znode.tree_memory_bytes).filter(|it| *it > 0).unwrap_or(u64::MAX),
+        // The least: the replica and one shard.
+        indexes: 2,
+        disk_bytes: volume.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize)),
+    };
+    limits.check_memory(contents.tree.weight(limits.indexes)).and(limits.check_disk(contents.bytes()))
+}
+
+/// Equal backups give equal states, and a later one a higher zxid. The list of members is left to zoo.cfg.
+fn first_state(Contents { tree, zxid, .. }: Contents) -> Result<State, String> {
+    let mut state = State::of_backup(tree, zxid)?;
+    let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid::ZERO, time: WallMs(0) };
+    let no_members = Txn::Reconfig { path: path::CONFIG.into(), data: Some(Vec::new().into()), version: -1 };
+    // This fails only on a tree from before ZooKeeper 3.5, which names no members.
+    let _ = state.tree.apply(&header, &no_members, &mut Changes::new());
+    state.zxid.0 += Zxid::begin_of(EPOCHS_UNSEEN).0;
+    Ok(state)
+}

@@ -1,0 +1,202 @@
+//! The history of a running ensemble. What one member lacks is taken from the others.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+
+use ringkeeper_client::{Client, Options};
+use ringkeeper_history::Query;
+use ringkeeper_history::answers::{Accident, Changes, Known, LastAccident, Past, Stretch};
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::records::Record;
+use ringkeeper_state::snapshot::Provenance;
+use ringkeeper_wire::base::Zxid;
+use serde::de::DeserializeOwned;
+
+use super::request::{self, no_admin_port};
+use super::source::{all_pages, unreadable};
+use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
+use crate::shell::context::Shell;
+use crate::shell::failure::{Failure, Kind, Outcome};
+
+const BEGINNING: &str = "Nothing is known before";
+
+pub(crate) struct Members {
+    options: Options,
+    ports: AdminPorts,
+    first: AdminAddress,
+    others: OnceCell<Vec<AdminAddress>>,
+    /// The session of a command that will write. Only members that have it, and all before it, are believed.
+    pub(super) writer: Option<Rc<Client>>,
+    /// Known once a member has had that session.
+    pub(super) ensemble: OnceCell<Provenance>,
+}
+
+fn text(value: Option<impl ToString>) -> Option<String> {
+    value.map(|value| value.to_string())
+}
+
+/// No other member is asked with a wrong login, or for what is forgotten. But a gap may have left an ACL unknown.
+fn is_final(failure: &Failure) -> bool {
+    let why = failure.to_string();
+    (failure.is(Kind::Denied) || why.ends_with("[RK2130]")) && !why.contains("an ACL of then")
+}
+
+/// The gaps, and all before the history's beginning.
+fn unknown(known: &Known) -> Vec<Stretch> {
+    let before = known.from.map(|(through, _)| Stretch { after: Zxid::ZERO, through });
+    known.gaps.iter().copied().chain(before.filter(|it| it.after < it.through)).collect()
+}
+
+impl Members {
+    pub fn find(shell: &Shell) -> Outcome<Members> {
+        let ports = AdminPorts::new(&shell.options, shell.admin.as_deref()).map_err(|why| no_admin_port(&why))?;
+        let first = ports.choose(&shell.options).map_err(|why| no_admin_port(&why))?;
+        Ok(Members {
+            options: shell.options.clone(),
+            ports,
+            first,
+            others: OnceCell::new(),
+            writer: None,
+            ensemble: OnceCell::new(),
+        })
+    }
+
+    fn get<T: DeserializeOwned + AsMut<Known>>(
+        &self,
+        admin: &AdminAddress,
+        route: &str,
+        query: &[(&str, Option<String>)],
+        take: &mut dyn FnMut(Record),
+    ) -> Outcome<T> {
+        let unproven = |why: String| Kind::Other.because(format!("{why}; nothing was changed [RK8020]"));
+        if let Some(client) = &self.writer {
+            Identity::ask(&self.options, admin).map_err(|why| no_admin_port(&why))?;
+            let _ = self.ensemble.set(check_same_ensemble(client, admin).map_err(unproven)?);
+        }
+        let mut answer: T = request::get(&self.options, admin, route, query, take)?;
+        match answer.as_mut().staleness().filter(|_| self.writer.is_some()) {
+            Some(why) => Err(unproven(format!("{admin}: {}", why.trim_end_matches('.')))),
+            None => Ok(answer),
+        }
+    }
+
+    /// Asks members, and merges their answers, until the result `is_whole`. Errors: that of the first, if none answers.
+    fn gather<T>(
+        &self,
+        ask: impl Fn(&AdminAddress) -> Outcome<T>,
+        is_whole: impl Fn(&T) -> bool,
+        merge: impl Fn(T, T) -> T,
+    ) -> Outcome<T> {
+        let (mut result, mut at) = (ask(&self.first), 0);
+        while !result.as_ref().map_or_else(is_final, &is_whole)
+            && let Some(other) = self.others.get_or_init(|| self.ports.others(&self.options, &self.first)).get(at)
+        {
+            result = match (result, ask(other)) {
+                (Ok(so_far), Ok(more)) => Ok(merge(so_far, more)),
+                (Err(_), Ok(answer)) => Ok(answer),
+                (result, Err(_)) => result,
+            };
+            at += 1;
+        }
+        result
+    }
+
+    pub fn past(&self, path: &str, at: Moment, depth: Option<u32>) -> Outcome<Past> {
+        let query = [
+            ("path", text(Some(path))),
+            ("at", text(Some(at))),
+            ("depth", text(depth)),
+            ("format", text(Some("records"))),
+        ];
+        let ask = |admin: &AdminAddress| {
+            let (mut znodes, mut hidden) = (Vec::new(), Vec::new());
+            let mut rest: Past = self.get(admin, "/api/past", &query, &mut |record| match record {
+                Record::Znode(znode) => znodes.push(znode),
+                Record::Hidden(path) => hidden.push(path),
+                Record::End(..) => {}
+            })?;
+            znodes.append(&mut rest.znodes);
+            hidden.append(&mut rest.hidden);
+            Ok(Past { znodes, hidden, ..rest })
+        };
+        let is_whole = |it: &Past| it.known.staleness().is_none() && (it.hidden.is_empty() || it.known.gaps.is_empty());
+        self.gather(ask, is_whole, |one, other| {
+            std::cmp::max_by_key(other, one, |it| (is_whole(it), it.zxid, it.znodes.len()))
+        })
+    }
+
+    /// The newest `wanted` changes, or more.
+    pub fn changes(&self, filter: &Query, wanted: usize) -> Outcome<Changes> {
+        let ask = |admin: &AdminAddress| {
+            all_pages(filter, wanted, |filter| {
+                let query = [
+                    ("path", Some(filter.path.clone())),
+                    ("subtree", text(filter.is_subtree.then_some(true))),
+                    ("session", text(filter.session)),
+                    ("since", text(filter.since)),
+                    ("until", text(filter.until)),
+                    ("before", text(filter.before)),
+                    ("limit", text(Some(filter.limit))),
+                ];
+                self.get(admin, "/api/history", &query, &mut drop)
+            })
+        };
+        let is_whole = |it: &Changes| {
+            let is_short = |caveat: &String| caveat.starts_with(BEGINNING) && !caveat.contains("historyHours");
+            it.known.gaps.is_empty() && !it.known.caveats.iter().any(is_short)
+        };
+        self.gather(ask, is_whole, fill)
+    }
+
+    /// Errors: also if a later accident, or the beginning of this one, may lie where no member knows.
+    pub(super) fn last_accident(&self, path: &str, only_deletions: bool) -> Outcome<Option<Accident>> {
+        type Found = (Option<Accident>, Vec<Stretch>);
+        let ask = |admin: &AdminAddress| {
+            let query = [("path", text(Some(path))), ("deletions", text(Some(only_deletions)))];
+            let LastAccident { accident, known } = self.get(admin, "/api/accident", &query, &mut drop)?;
+            Ok((accident, unknown(&known)))
+        };
+        let is_sure = |(accident, unknown): &Found| match accident {
+            Some(it) => !it.is_cut && unknown.iter().all(|gap| gap.through < it.last.zxid),
+            None => unknown.is_empty(),
+        };
+        let merge = |one: Found, other: Found| {
+            (
+                one.0.into_iter().chain(other.0).max_by_key(|it| (it.last.zxid, !it.is_cut)),
+                Stretch::common(&one.1, &other.1),
+            )
+        };
+        let found = self.gather(ask, is_sure, merge)?;
+        match &found.0 {
+            Some(accident) if !is_sure(&found) => Err(unreadable(format!(
+                "the history has a gap, so the last accident at {path} may be another one than that from zxid {0} on; to undo \
+                 that one, give --to 'before {0}'; nothing was changed",
+                accident.first
+            ))),
+            _ => Ok(found.0),
+        }
+    }
+}
+
+/// Adds what `other` knows of the gaps of `list`, and of the time before its beginning.
+fn fill(mut list: Changes, other: Changes) -> Changes {
+    let holes = if list.has_more { list.known.gaps.clone() } else { unknown(&list.known) };
+    let left = Stretch::common(&holes, &unknown(&other.known));
+    list.changes.extend(other.changes.into_iter().filter(|it| holes.iter().any(|hole| hole.contains(it.zxid))));
+    list.changes.sort_by_key(|change| std::cmp::Reverse(change.zxid));
+    let Known { from, caveats, gaps } = &mut list.known;
+    if !list.has_more && other.known.from < *from {
+        *from = other.known.from;
+        caveats.retain(|it| !it.starts_with(BEGINNING));
+        caveats.extend(other.known.caveats.iter().filter(|it| it.starts_with(BEGINNING)).cloned());
+    }
+    let beginning = |gap: &Stretch| format!("The changes after zxid {} up to {} are not known", gap.after, gap.through);
+    let filled = Vec::from_iter(gaps.iter().filter(|gap| !left.contains(gap)).map(beginning));
+    caveats.retain(|caveat| !filled.iter().any(|it| caveat.starts_with(it)));
+    let left = Vec::from_iter(left.into_iter().filter(|gap| from.is_none_or(|from| gap.through > from.0)));
+    caveats.extend(
+        left.iter().filter(|gap| !gaps.contains(gap)).map(|gap| beginning(gap) + " to any member that was asked."),
+    );
+    *gaps = left;
+    Changes { has_more: list.has_more || other.has_more, ..list }
+}

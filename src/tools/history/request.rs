@@ -1,0 +1,86 @@
+//! One question about the past, to one admin port.
+
+use std::io::{self, BufReader, ErrorKind, Read};
+use std::time::Duration;
+
+use ringkeeper_client::http::{self, Transfer};
+use ringkeeper_client::{Error, Login, Options};
+use ringkeeper_history::records::{CONTENT_TYPE, Record};
+use serde::de::DeserializeOwned;
+
+use super::source::unreadable;
+use crate::admin::AdminAddress;
+use crate::shell::failure::{Failure, Kind, Outcome};
+
+/// A server is silent while it reads one page.
+const PATIENCE: Duration = Duration::from_secs(300);
+
+pub(super) fn no_admin_port(why: &str) -> Failure {
+    let advice = "the history is at the admin port of a ringkeeper server: name one with --admin, or give --data-dir";
+    Kind::Connection.because(format!("{why}; {advice} [RK8020]"))
+}
+
+/// `take` gets the records of a streamed answer, but for the last.
+pub(super) fn get<T: DeserializeOwned>(
+    options: &Options,
+    admin: &AdminAddress,
+    route: &str,
+    query: &[(&str, Option<String>)],
+    take: &mut dyn FnMut(Record),
+) -> Outcome<T> {
+    let pairs = query.iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+    let target = format!("{route}?{}", form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish());
+    let login = match &options.login {
+        Some(Login::Digest(user)) => Some(format!("digest {}:{}", user.pair().0, user.pair().1)),
+        Some(Login::Sasl(user)) => Some(format!("sasl {}:{}", user.pair().0, user.pair().1)),
+        Some(Login::Kerberos { .. }) | None => None,
+    };
+    let no_history = || {
+        unreadable(format!(
+            "{admin} serves no history at {route}: it is Apache ZooKeeper or an older ringkeeper; name another member with --admin"
+        ))
+    };
+    let failed = |error| match error {
+        Error::Login(why) => Kind::Denied.because(why),
+        Error::Unreachable(why) => no_admin_port(&why),
+        Error::Protocol(why) if why.contains("/livez") => no_history(),
+        error => unreadable(error),
+    };
+    let (address, cut) =
+        (admin.to_string(), |why: io::Error| Kind::Connection.because(format!("{admin}: {why} [RK8020]")));
+    // A port that hangs, or speaks something else, is found out before the long wait.
+    match http::request(&Options { login: None, ..options.clone() }, &address, "GET", "/livez") {
+        Ok(_) | Err(Error::Login(_)) => {}
+        Err(error) => return Err(failed(error)),
+    }
+    let mut transfer = Transfer::get_as(login.as_deref(), options, &address, &target, PATIENCE).map_err(failed)?;
+    let head = transfer.head().map_err(cut)?;
+    let (status, text) = match head.status {
+        200 if head.header("content-type") == Some(CONTENT_TYPE) => read_records(transfer, take).map_err(cut)?,
+        200 => (200, io::read_to_string(transfer).map_err(cut)?),
+        status => (status, transfer.refusal(&head)),
+    };
+    match status {
+        200 => serde_json::from_str(&text).map_err(|error| unreadable(format!("{admin}{route}: {error}"))),
+        401 | 403 => Err(Kind::Denied.because(format!("{}: {text}", admin.at))),
+        404 => Err(no_history()),
+        _ => Err(unreadable(format!("{}: {text}", admin.at))),
+    }
+}
+
+fn read_records(transfer: Transfer, take: &mut dyn FnMut(Record)) -> io::Result<(u16, String)> {
+    let (mut body, mut bytes) = (BufReader::with_capacity(1 << 16, transfer), Vec::new());
+    let mut read = |length: u32, bytes: &mut Vec<u8>| {
+        bytes.clear();
+        let is_whole = body.by_ref().take(length.into()).read_to_end(bytes)? == length as usize;
+        is_whole.then_some(()).ok_or_else(|| io::Error::other("the connection ended in the middle of the answer"))
+    };
+    loop {
+        read(4, &mut bytes)?;
+        read(u32::from_be_bytes(*bytes.first_chunk().expect("four were read")), &mut bytes)?;
+        match Record::decode(&bytes).map_err(|why| io::Error::new(ErrorKind::InvalidData, why.0))? {
+            Record::End(status, text) => return Ok((status, text)),
+            record => take(record),
+        }
+    }
+}
