@@ -215,3 +215,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: bad}
             exp_annotations: {summary: "The clocks of the members of bad are more than two seconds apart.", runbook: ringkeeper help RingkeeperClocksDiffer}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_followed_backup_age_seconds{job="bad", instance="bad1"}', values: "0+60x60"}
+      - {series: 'ringkeeper_followed_backup_age_seconds{job="bad", instance="bad2"}', values: "-1x60"}
+      - {series: 'ringkeeper_followed_backup_age_seconds{job="good", instance="good1"}', values: "0+60x60"}
+      - {series: 'ringkeeper_followed_backup_age_seconds{job="good", instance="good2"}', values: "0x60"}
+      - {series: 'ringkeeper_backup_age_seconds{job="old", instance="old1"}', values: "200000+60x60"}
+      - {series: 'ringkeeper_backup_age_seconds{job="daily", instance="daily1"}', values: "86400+60x60"}
+      - {series: 'ringkeeper_history_reach_seconds{job="bad", instance="bad1"}', values: "300x60"}
+      - {series: 'ringkeeper_history_reach_seconds{job="new", instance="new1"}', values: "0+60x60"}
+      - {series: 'ringkeeper_history_reach_seconds{job="off", instance="off1"}', values: "-1x60"}
+    alert_rule_test:
+      - alertname: RingkeeperBackupStopped
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations: {summary: "The backup of bad has stopped.", runbook: ringkeeper help RingkeeperBackupStopped}
+          - exp_labels: {severity: warning, job: old}
+            exp_annotations: {summary: "The backup of old has stopped.", runbook: ringkeeper help RingkeeperBackupStopped}
+      - alertname: RingkeeperHistoryIsShort
+        eval_time: 50m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad}
+            exp_annotations: {summary: "The history of bad reaches back less than 15 minutes.", runbook: ringkeeper help RingkeeperHistoryIsShort}

@@ -89,6 +89,28 @@ groups:
           summary: "{{ $labels.instance }} refuses writes, because its tree is full."
           runbook: ringkeeper help RingkeeperTreeIsFull
 
+      - alert: RingkeeperBackupStopped
+        expr: >-
+          min by (job, namespace) (ringkeeper_followed_backup_age_seconds >= 0) > 60 < 7 * 86400
+          or min by (job, namespace) (ringkeeper_backup_age_seconds >= 0) > 2 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The backup of {{ $labels.job }} has stopped."
+          runbook: ringkeeper help RingkeeperBackupStopped
+
+      - alert: RingkeeperHistoryIsShort
+        expr: >-
+          max by (job, namespace) (ringkeeper_history_reach_seconds >= 0) < 900
+          and max by (job, namespace) (ringkeeper_history_reach_seconds offset 15m)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The history of {{ $labels.job }} reaches back less than 15 minutes."
+          runbook: ringkeeper help RingkeeperHistoryIsShort
+
       - alert: RingkeeperDiskLow
         expr: max_over_time(ringkeeper_disk_low[10m]) == 1
         labels:
