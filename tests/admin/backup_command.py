@@ -288,6 +288,14 @@ def write(server, value):
     return stat
 
 
+def with_identity_of(original, server):
+    server.kill(signal.SIGKILL)
+    (server.directory / "data/ringkeeper/identity").write_bytes((original.directory / "data/ringkeeper/identity").read_bytes())
+    server.launch()
+    server.wait_until_serving()
+    return server
+
+
 def value_at(directory, moment, spare):
     backup("restore", directory, "--yes", *(["--at", moment] if moment else []), via=[spare])
     return tree(spare)["/value"][0][0]
@@ -357,7 +365,8 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
             client.create("/other")
         while write(spare, b"other").mzxid < last.mzxid + 30:
             pass
-        with Following(directory, via=[spare]) as following:
+        backup("save", "--follow", directory, via=[spare], fails=["follow into a new directory"])
+        with Following(directory, via=[with_identity_of(server, spare)]) as following:
             following.reach(write(spare, b"another server").mzxid)
             assert "gap" in following.said()
         assert value_at(directory, None, server) == b"another server"
@@ -365,7 +374,7 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
         last = write(spare, b"before the loss")
         with Following(directory, via=[spare]) as following:
             following.reach(last.mzxid)
-        with Server() as empty, Following(directory, via=[empty]):
+        with Server() as empty, Following(directory, via=[with_identity_of(server, empty)]):
             assert "whole: 5 znodes" in backup("verify", directory)
         backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"

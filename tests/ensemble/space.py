@@ -387,17 +387,19 @@ def a_member_that_cannot_read_its_data_deletes_nothing():
 
 
 @check
-def a_restore_waits_for_room():
-    with small(1, settings="admin.rateLimiterIntervalInMS=0\n") as cluster, ThreadPoolExecutor() as pool:
+def a_restore_without_room_is_refused():
+    with small(1, settings=FORBIDDEN) as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         writer.write(server, 1)
         backup = http(server, "/commands/snapshot")[1]
         writer.write(server, 5)
         filler = fill(server)
-        restored = pool.submit(http, server, "/commands/restore", backup)
-        says(server, "a new history")
+        wait_for("the server notices", lambda: gauge(server, "low"), 20)
+        status, why = http(server, "/commands/restore", backup)
+        expect(status == 507 and b"Nothing was changed" in why and server.status(), f"it refuses, and serves: {why!r}")
         filler.unlink()
-        expect(restored.result()[0] == 200, f"the restore ends well: {restored.result()}")
+        wait_for("the server notices", lambda: not gauge(server, "low"), 20)
+        expect(http(server, "/commands/restore", backup)[0] == 200, "with room the restore ends well")
         writer.acknowledged = 1
         writer.check(server)
 

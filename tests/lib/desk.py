@@ -1,0 +1,52 @@
+"""An operator's commands against an `Ensemble` with admin ports."""
+
+import base64
+import hashlib
+import os
+import subprocess
+import urllib.error
+import urllib.request
+
+from fixture import servers
+
+SUPER = {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}
+SUPER_DIGEST = "super:" + base64.b64encode(hashlib.sha1(b"super:secret").digest()).decode()
+
+
+class Desk:
+    """Gives the members, which have not started yet, admin ports and a super user."""
+
+    def __init__(self, ensemble):
+        self.ensemble = ensemble
+        for member, port in zip(ensemble.members, servers.unused_ports(len(ensemble.members)), strict=True):
+            member.admin = f"127.0.0.1:{port}"
+            member.settings += (f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
+                                f"DigestAuthenticationProvider.superDigest={SUPER_DIGEST}\n")
+        self.server = ",".join(it.where for it in ensemble.members)
+        self.admin = ",".join(it.admin for it in ensemble.members)
+        self.variables = {"RINGKEEPER_SERVER": self.server, "RINGKEEPER_ADMIN": self.admin, "XDG_CONFIG_HOME": str(ensemble.directory)}
+
+    def spawn(self, *words, env=None):
+        return subprocess.Popen([servers.ringkeeper_binary(), *map(str, words)], env=os.environ | self.variables | (env or {}), text=True,
+                                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                                preexec_fn=servers.die_with_parent)
+
+    def run(self, *words, code=0, env=None):
+        """What the command prints. `code`: None takes any."""
+        said = (process := self.spawn(*words, env=env)).communicate()[0]
+        assert code in (None, process.returncode), f"{words} ended with {process.returncode}: {said[-2000:]}"
+        return said
+
+
+def http(member, target, body=None):
+    request = urllib.request.Request(f"http://{member.admin}{target}", body, {"Authorization": "ip"})
+    try:
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as refusal:
+        return refusal.code, refusal.read()
+
+
+def metric(member, name):
+    lines = http(member, "/metrics")[1].decode().splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))

@@ -1,0 +1,307 @@
+"""History, undo and backup on the day they are needed, on the `real` data."""
+
+import contextlib
+import json
+import signal
+import socket
+import subprocess
+import threading
+import time
+
+import pytest
+from desk import SUPER, Desk, http, metric
+from fixture import datasets, wait_for
+
+from client import Refused, wire
+
+# The `real` tree takes about 160 MiB.
+TIGHT = "ringkeeper.treeMemoryMb=200\nringkeeper.shards=1\n"
+
+
+@pytest.fixture
+def operated(ensemble):
+    def make(voters=1, start=True, **options):
+        desk = Desk(made := ensemble(voters, start=False, **options))
+        return desk, made.__enter__() if start else made
+
+    return make
+
+
+@contextlib.contextmanager
+def following(desk, directory, *words):
+    with desk.spawn("backup", "save", "--follow", directory, *words, env=SUPER) as process:
+        try:
+            assert any("following" in line for line in process.stdout)
+            yield process
+        finally:
+            process.kill()
+
+
+def wait_until_saved(desk, directory, path):
+    wait_for(f"the backup has {path}", lambda: f"\t{path}\t" in desk.run("history", path, "--data-dir", directory, code=None), 90)
+
+
+def delete_queue(client):
+    for first in range(0, 100_000, 1000):
+        client.multi(*((wire.DELETE, wire.path_version(f"/queue/entry-{it:010}")) for it in range(first, first + 1000)))
+    client.delete("/queue")
+
+
+def children(member, path):
+    with member.connect() as client:
+        client.sync()
+        return (found := client.exists(path)) and found.children
+
+
+def wait_until_noted(member, zxid):
+    note = member.data / "ringkeeper/history/committed"
+    wait_for("the commit is noted", lambda: note.exists() and int.from_bytes(note.read_bytes()[16:24], "little") >= zxid, 60)
+
+
+def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_after_a_kill(operated):
+    desk, one = operated(data="real", settings=TIGHT)
+    done = threading.Event()
+
+    def work():
+        with one[1].connect() as client:
+            while not done.wait(0.005):
+                client.set("/tables/t1/part-1", b"busy")
+
+    with one[1].connect(40_000) as client:
+        delete_queue(client)
+        (worker := threading.Thread(target=work, daemon=True)).start()
+        first = desk.spawn("undo", "/", "--yes")
+        threading.Thread(target=first.communicate).start()
+        wait_for("the undo writes", lambda: client.exists("/queue"), 120, 0.002)
+        first.kill()
+        client.create("/queue/new")
+        client.set(f"/queue/entry-{0:010}", b"newer")
+    assert "deleted 100001 znodes at or below /queue" in desk.run("undo", "/", "--yes")
+    done.set()
+    worker.join()
+    with one[1].connect() as client:
+        paths = [f"/queue/entry-{0:010}", f"/queue/entry-{99_999:010}", "/tables/t1/part-1"]
+        assert (client.exists("/queue").children, [client.get(it)[0] for it in paths]) == (100_001, [b"newer", b"entry", b"busy"])
+        client.set("/tables", b"wrong")
+        client.create("/tables/new")
+    assert "0 created, 1 changed, 0 deleted" in desk.run("undo", "/tables", "--yes")
+
+
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_an_undo_frees_the_room_that_it_needs(operated, has_quota):
+    desk, one = operated(data="real", settings=f"{TIGHT}enforceQuota=true\n")
+    with one[1].connect(40_000) as client:
+        if has_quota:
+            client.create("/zookeeper/quota/values")
+            client.create("/zookeeper/quota/values/zookeeper_limits", b"count=-1,bytes=-1=;countHardLimit=101")
+            client.create("/zookeeper/quota/values/zookeeper_stats", b"count=0,bytes=0")
+        then, names = client.set("/", b"").mzxid, sorted(client.children("/values"))
+        for number in range(5):
+            client.delete(f"/values/v{number}")
+        with pytest.raises(Refused):
+            for number in range(6 if has_quota else 1000):
+                client.create(f"/values/junk{number}", bytes(500_000))
+        assert "has no room" in desk.run("undo", "/values", "--to", hex(then), "--yes")
+        assert sorted(client.children("/values")) == names
+
+
+def test_readers_that_stall_hold_little_memory_and_keep_no_super_user_out(operated):
+    desk, one = operated(data="real", settings=TIGHT)
+    server = one[1]
+    assert http(server, "/api/past?path=/values&at=now")[0] == 400
+    before = metric(server, "process_resident_memory_bytes")
+    with contextlib.ExitStack() as stack:
+        for _ in range(20):
+            link = stack.enter_context(socket.create_connection(server.admin.split(":")))
+            link.sendall(b"GET /api/past?path=/values&at=now&format=records HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert desk.run("shell", "ls", "/queue", "--at", "now", env=SUPER).count("entry-") == 100_000
+        assert metric(server, "process_resident_memory_bytes") - before < 200 << 20
+
+
+def test_the_past_survives_a_snapshot_on_every_member_and_the_others_fill_each_gap(operated):
+    desk, three = operated(3, data="real", settings="forceSnapshotSync=true\n")
+    with three.leader().connect() as client:
+        then = client.create("/secret", b"closed later")[1].czxid
+        client.create("/missed")
+        for number in range(1000):
+            client.delete(f"/tables/t7/part-{number}")
+        last, missed = client.set("/", b"").mzxid, []
+    for member in three.members:
+        wait_until_noted(member, last)
+        member.stop()
+        others = [it for it in three.members if it is not member]
+        three.wait_serving(others, 120)
+        with others[0].connect() as client:
+            missed.append(last := client.set("/missed", b"by %d" % member.sid).mzxid)
+            if member.sid == 1:
+                client.ask(wire.SET_ACL, "/secret", wire.set_acl("/secret", [(31, "digest", "ann:hash")]))
+                client.delete("/secret")
+            client.set("/", b"")
+        wait_until_noted(others[0], last)
+        member.restart()
+    for member in three.members:
+        answers = [http(member, f"/api/past?path={path}&at={then:#x}") for path in ("/tables/t7/part-0", "/secret")]
+        assert [status for status, _ in answers] == [200, 403], answers
+        assert json.loads(http(member, "/api/history?path=/missed")[1])["known"]["gaps"]
+    assert desk.run("history", "/missed").count("setData") == 3
+    assert all(f"by {at + 1}" in desk.run("shell", "cat", "/missed", "--at", hex(zxid)) for at, zxid in enumerate(missed))
+    desk.run("undo", "/tables/t7", "--to", hex(then), "--yes")
+    assert children(three[1], "/tables/t7") == 1000
+    three[1].settings += "ringkeeper.historyHours=0\n"
+    three[1].write_configuration()
+    three[1].process.send_signal(signal.SIGHUP)
+    wait_for("the earlier files go", lambda: not list(three[1].data.glob("ringkeeper/earlier/*")), 30)
+
+
+def test_an_undo_does_not_believe_a_member_that_is_cut_off(operated):
+    desk, three = operated(3, data="real")
+    leader, lonely = three.leader(), three.followers()[0]
+    with leader.connect() as client:
+        wait_until_noted(lonely, client.create("/app")[1].czxid)
+        lonely.stop()
+        lonely.misled = {leader.sid: lonely.admin.split(":")[1]}
+        lonely.launch()
+        moment = client.create("/app/order")[1].ctime
+        time.sleep(0.01)
+        client.create("/app/wrong")
+    wait_for("it tells its past", lambda: "no leader" in desk.run("history", "/app", "--admin", lonely.admin, code=None), 60)
+    undo = ["undo", "/app", "--to", moment, "--yes", "--server", leader.where, "--admin"]
+    assert "nothing was changed" in desk.run(*undo, lonely.admin, code=9)
+    assert "0 created, 0 changed, 1 deleted" in desk.run(*undo, f"{lonely.admin},{leader.admin}")
+
+
+def test_no_command_mixes_two_ensembles_or_restores_what_does_not_fit(operated, tmp_path):
+    desk, production = operated(data="real", settings="ringkeeper.consoleName=Production\n")
+    other, staging = operated(settings="ringkeeper.treeMemoryMb=64\n")
+    large, small = tmp_path / "large", tmp_path / "small"
+    desk.run("backup", "save", large)
+    for _ in range(2):
+        other.run("backup", "save", small, env=SUPER)
+        other.run("backup", "restore", small, "--yes", env=SUPER)
+    for flag in "--dry-run", "--yes":
+        said = other.run("backup", "restore", large, flag, code=1)
+        assert all(it in said for it in ('"Production"', "of another ensemble", "ringkeeper.treeMemoryMb")), said
+    with contextlib.suppress(OSError):
+        assert http(staging[1], "/commands/restore", large.read_bytes())[0] == 400
+    wait_for("the server refuses it, too", lambda: "the backup needs at least" in staging[1].words, 30)
+
+    desk.run("profile", "set", "staging", "--server", other.server, "--admin", other.admin)
+    for words in ["backup", "restore", small], ["undo", "/queue"], ["shell", "rm", "-r", "/queue"]:
+        said = desk.run(*words, "--yes", "--profile", "staging", code=2)
+        assert desk.server in said and other.server in said or desk.admin in said and other.admin in said
+    assert "another ensemble" in desk.run("backup", "save", small, "--server", other.server, code=1)
+    with following(other, tmp_path / "followed"):
+        staging[1].stop()
+    assert "follow into a new directory" in desk.run("backup", "save", "--follow", tmp_path / "followed", code=1)
+    assert "nothing was saved for" in other.run("backup", "save", "--follow", tmp_path / "followed", "--give-up", "1s", code=1)
+    assert "may be of another ensemble" in desk.run("backup", "restore", small, "--yes", "--server", other.server, code=1)
+    assert children(production[1], "/queue") == 100_000
+
+
+def test_all_machines_are_lost(operated, tmp_path):
+    desk, lost = operated(3, data="real", settings="reconfigEnabled=true\n")
+    with following(desk, tmp_path), lost.leader().connect() as client:
+        client.create("/lock", flags=1)
+        delete_queue(client)
+        last = client.create("/last")[1].czxid
+        wait_until_saved(desk, tmp_path, "/last")
+        assert "The newest backup is" in desk.run("status", code=None)
+    for member in lost.members:
+        member.kill()
+    listed = desk.run("history", f"/queue/entry-{0:010}", "--data-dir", tmp_path).splitlines()
+    before = "before " + next(line.split("\t")[1] for line in listed if "\tdelete\t" in line)
+    assert "/last" in desk.run("inspect", tmp_path, "--transactions")
+    assert "entry" in desk.run("shell", "cat", f"/queue/entry-{7:010}", "--at", before, "--data-dir", tmp_path)
+
+    desk, new = operated(3, start=False, settings="reconfigEnabled=true\n")
+    for member in new.members[:2]:
+        desk.run("backup", "restore", tmp_path, "--at", before, "--data-dir", member.write_configuration())
+    assert "has used this folder" in desk.run("backup", "restore", tmp_path, "--data-dir", new[1].data, code=1)
+    new.__enter__()
+    assert [children(member, "/queue") for member in new.members] == [100_000] * 3
+    with new[3].connect() as client:
+        assert client.create("/lock")[1].czxid > last and str(new[1].quorum_port).encode() in client.get("/zookeeper/config")[0]
+    new.check_digests()
+
+
+def test_only_a_backup_that_follows_gets_a_forgotten_path_and_its_age_outlives_a_restart(operated, tmp_path):
+    desk, one = operated(data="real", settings="ringkeeper.historyForget=/keys\n")
+    server = one[1]
+    assert metric(server, "ringkeeper_backup_age_seconds") == -1
+    with following(desk, tmp_path), server.connect() as client:
+        zxid = client.create("/keys", b"a secret")[1].czxid
+        client.delete("/keys")
+        wait_until_saved(desk, tmp_path, "/keys")
+    status, answer = http(server, f"/backup/transactions?after={zxid - 1:#x}")
+    assert status == 410 and b"a secret" not in answer
+    wait_for("the time is noted", (note := server.data / "ringkeeper/history/backups").exists, 30)
+    server.stop()
+    note.write_text(f"{int(time.time() - 1000) * 1000}\n" * 2)
+    server.restart()
+    wait_for("the age is known", lambda: metric(server, "ringkeeper_followed_backup_age_seconds") >= 1000, 30)
+    assert "has fetched nothing for" in desk.run("status") and metric(server, "ringkeeper_history_reach_seconds") > 0
+
+
+def test_a_following_backup_takes_up_a_new_authority(operated, tmp_path):
+    old, new = tmp_path / "old", tmp_path / "new"
+    stores = f"ssl.quorum.keyStore.location={old}/localhost.pem\nssl.quorum.trustStore.location={old}/authority.pem\n"
+    desk, one = operated(start=False, data="real", settings=f"admin.forceHttps=true\n{stores}")
+    del desk.variables["RINGKEEPER_SERVER"]
+    for folder in old, new:
+        desk.run("cert", folder, "localhost,127.0.0.1")
+    one.__enter__()
+    with following(desk, tmp_path / "backup", "--trust-store", old / "authority.pem"):
+        for name in "authority.pem", "localhost.pem":
+            (new / name).replace(old / name)
+        one[1].restart()
+        with one[1].connect() as client:
+            client.create("/later")
+        wait_until_saved(desk, tmp_path / "backup", "/later")
+
+
+@contextlib.contextmanager
+def small_disk(member, mib):
+    member.data.mkdir()
+    subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={mib}m", "tmpfs", member.data], check=True)
+    try:
+        yield
+    finally:
+        member.kill()
+        subprocess.run(["umount", "-l", member.data])
+
+
+def write_until(client, is_done):
+    wait_for("the disk fills", lambda: client.set("/", bytes(1_000_000)) and is_done(), 300, 0)
+
+
+@pytest.mark.system
+def test_the_purge_ends_its_warning_and_keeps_the_history_and_makes_room_for_a_restore(operated, tmp_path):
+    desk, one = operated(start=False, settings="snapCount=40\n")
+    with small_disk(server := one[1], 1600):
+        datasets.copy("real", "ringkeeper", server.data)
+        with one.__enter__()[1].connect(40_000) as client:
+            write_until(client, lambda: metric(server, "ringkeeper_disk_purges"))
+        wait_for("the warning ends", lambda: metric(server, "ringkeeper_disk_low") == 0, 120)
+        with server.connect() as client:
+            client.delete("/values/v2")
+        desk.run("backup", "save", tmp_path / "backup")
+        server.restart()
+        assert "no login" in desk.run("history", "/values/v2", "--last", 1)
+    desk, one = operated(start=False, settings="snapCount=40\n")
+    with small_disk(server := one[1], 400):
+        with one.__enter__()[1].connect(40_000) as client:
+            write_until(client, lambda: metric(server, "ringkeeper_disk_low"))
+        desk.run("backup", "restore", tmp_path / "backup", "--yes")
+        assert children(server, "/queue") == 100_000
+
+
+@pytest.mark.system
+def test_the_room_for_a_snapshot_includes_its_acls(operated):
+    _, one = operated(start=False, prealloc=65536)
+    with small_disk(server := one[1], 100), one.__enter__()[1].connect(40_000) as client:
+        for first in range(0, 20_000, 500):
+            lists = {it: [(31, "digest", f"{user}.{it}:{'A' * 48}") for user in range(16)] for it in range(first, first + 500)}
+            client.multi(*((wire.CREATE, wire.create(f"/{it}", b"", acl)) for it, acl in lists.items()))
+        for _ in range(2000):
+            client.set("/", bytes(100_000))
+        assert metric(server, "ringkeeper_disk_purges") > 0
