@@ -13,6 +13,7 @@ use std::io;
 use ringkeeper_state::journal::{Reach, SegmentId, Succession};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::marks::mark;
 
 use crate::files::{Files, Folder};
 use crate::timeline::Timeline;
@@ -50,11 +51,23 @@ pub struct Kept {
 pub fn prepare(files: &dyn Files, Succession { floor, earlier }: Succession) -> io::Result<Option<Kept>> {
     files.remove(Folder::History, &note_name(floor));
     let Some(old) = earlier else { return Ok(None) };
+    drop_strays(files, old.floor);
     let through = committed::read(files, old.journal).unwrap_or(Zxid::NONE).min(old.through);
     let snapshots = files.snapshots(Folder::Snapshots)?.into_iter().filter(|zxid| *zxid <= through).collect();
     let segments = files.names(Folder::Journal)?.into_iter().filter_map(|name| SegmentId::from_file_name(&name));
     let segments = segments.filter(|id| (old.floor..floor).contains(id) && through != Zxid::NONE).collect();
     Ok(Some(Kept { snapshots, segments, note: encode(Reach { through, ..old }) }))
+}
+
+/// After an import the floors begin anew, so files of the data before it could pass for those of the journal at `floor`.
+fn drop_strays(files: &dyn Files, floor: SegmentId) {
+    for (folder, name) in list(files) {
+        let of_snapshot = || Some(files.snapshot_head(snapshot::zxid_of_file_name(&name)?)?.floor);
+        let place = SegmentId::from_file_name(&name).or_else(of_snapshot);
+        if place.is_some_and(|it| it >= floor) && mark("earlier files are of other data") {
+            files.remove(folder, &name);
+        }
+    }
 }
 
 /// All files of this module.

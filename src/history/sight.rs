@@ -246,10 +246,13 @@ impl Sight<'_> {
         // But a multi may have deleted a namesake before it created that one.
         let deleted = changes.iter().filter(|change| change.op == "delete");
         let deleted = BTreeSet::from_iter(deleted.map(|change| (change.zxid, change.path.as_str())));
+        // A gap may hide a restore, which brings back a znode that had been deleted.
+        let resumed = self.timeline.resumed_before(self.timeline.source.through);
         let is_settled = |path: &str, zxid| {
             let (present, _) = &today.present[path];
             present.has_first_acl
                 && present.was_there_at(zxid)
+                && !(zxid < resumed && mark("a restore may have replaced the znode"))
                 && !(deleted.contains(&(zxid, path)) && mark("a multi has replaced the znode"))
         };
         let unsettled =

@@ -23,7 +23,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn import_disk(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn import_disk(&mut self, member: usize) -> Result<(), String> {
         let settings = self.plan.replica_settings(member);
         let (rules, me) = (tree_rules(&settings), settings.ensemble.as_ref().ok_or("only members are imported")?.me);
         let this = &mut self.members[member];

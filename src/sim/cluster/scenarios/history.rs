@@ -119,3 +119,51 @@ fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
     };
     SEEDS.for_each(|seed| must_hold(play(seed, &plan, &story)));
 }
+
+#[test]
+fn a_restore_replaces_a_closed_znode_by_an_older_open_one() {
+    scenario(&calm(), "a restore may have replaced the znode", Invariant(55), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.request(create("/a", &open_acl()))?;
+        s.snapshot(leader)?;
+        let backup = s.take_backup(leader).ok_or("the leader's state is not committed")?;
+        s.request(Op::Delete { path: "/a".into(), version: -1 })?;
+        s.request(create("/a", &[Acl { perms: Perms::WRITE, id: Id::new("world", "anyone") }]))?;
+        s.wait(200)?;
+        s.send_backup(leader, backup)?;
+        s.wait(3_000)?;
+        s.question_the_past()
+    });
+}
+
+#[test]
+fn a_member_is_imported_twice_and_its_earlier_files_stay() {
+    scenario(&calm(), "earlier files are of other data", Invariant(55), |s| {
+        let [leader, follower] = s.roles();
+        for path in ["/first", "/second"] {
+            s.connect_to(leader)?;
+            s.request(create(path, &open_acl()))?;
+            s.wait(200)?;
+            s.stop(follower);
+            s.import_disk(follower)?;
+            s.boot(follower)?;
+            s.settle()?;
+            s.write(b"noted as committed")?;
+            s.wait(1_200)?;
+            // A proposal without a quorum makes the member replace its journal.
+            s.let_lead(follower)?;
+            s.connect_to(follower)?;
+            s.wait(200)?;
+            s.isolate(follower);
+            s.submit(create("/never", &open_acl()));
+            s.wait(100)?;
+            s.stop(follower);
+            s.wait(5_000)?;
+            s.heal();
+            s.boot(follower)?;
+            s.settle()?;
+        }
+        s.question_the_past()
+    });
+}
