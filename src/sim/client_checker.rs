@@ -16,6 +16,9 @@ use super::reads;
 use super::watches::{Mode, Watches};
 use super::write_model::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
 
+/// How long a member may take to report a sign of life and have the report confirmed.
+pub const REPORT_US: u64 = 200_000;
+
 /// A request that is not answered yet.
 #[derive(Clone, Debug)]
 pub struct Asked {
@@ -95,6 +98,8 @@ pub struct ClientChecker {
     pub committed_at_hello: i64,
     /// When the request was sent that was answered last.
     pub answered: u64,
+    /// From when to when the client was last silent for longer than [`REPORT_US`].
+    pub silence: (u64, u64),
     pub replies: u64,
     pub events: u64,
     /// Those since the caller has last taken the count.
@@ -128,6 +133,7 @@ impl ClientChecker {
             last_zxid,
             committed_at_hello: 0,
             answered: 0,
+            silence: (0, 0),
             replies: 0,
             events: 0,
             linearizable_reads: 0,
@@ -280,6 +286,9 @@ impl ClientChecker {
         let Some(asked) = self.asked.pop_front() else {
             return Err(format!("a reply to nothing: xid {}", reply.xid));
         };
+        if self.answered > 0 && asked.at > self.answered + REPORT_US {
+            self.silence = (self.answered, asked.at);
+        }
         self.answered = asked.at;
         let wanted_xid = if asked.op == Op::Ping { -2 } else { asked.xid };
         if reply.xid != wanted_xid {

@@ -10,7 +10,7 @@ use super::machine::Machine;
 use super::member::Stop;
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
-use crate::client_checker::{Asked, ConnPhase};
+use crate::client_checker::{Asked, ConnPhase, REPORT_US};
 use crate::protocol::Op;
 use crate::workload;
 
@@ -89,6 +89,10 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn lose_leader(&mut self, stop: Stop) -> Result<(), String> {
         // Members hold their clients once the leader has given them a lease.
         self.run_until(self.now + 200_000)?;
+        self.lose_leader_now(stop)
+    }
+
+    pub(super) fn lose_leader_now(&mut self, stop: Stop) -> Result<(), String> {
         let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
             return Ok(());
         };
@@ -149,7 +153,11 @@ impl<M: Machine> Cluster<M> {
                 false => client.asked.is_empty() && self.members[member].votes,
             };
             // These requests may not be reported before the leader dies, and then the lease counts from the earlier ones.
-            let lease_end = Lease::life(Instant(link.checker.answered), client.timeout_ms).0;
+            let reported = match link.checker.silence {
+                (from, to) if self.now < to + REPORT_US && mark("the end of a silence is not reported yet") => from,
+                _ => link.checker.answered,
+            };
+            let lease_end = Lease::life(Instant(reported), client.timeout_ms).0;
             let is_nearly_over = dying.is_some()
                 && link.checker.answered > 0
                 && lease_end < self.now + QUICK_US + 100_000

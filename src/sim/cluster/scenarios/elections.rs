@@ -162,3 +162,17 @@ fn the_leader_dies_when_a_short_session_has_been_silent_for_long() {
         s.lose_leader(Stop::Kill)
     });
 }
+
+/// A lease counts from the last sign of life that the leader has confirmed.
+#[test]
+fn the_leader_dies_just_after_a_short_session_has_ended_a_long_silence() {
+    let plan = Plan { tick_ms: 200, epoch_file_us: 60_000, ..calm() };
+    scenario(&plan, "the end of a silence is not reported yet", Invariant(57), |s| {
+        let [_, _, follower] = s.roles();
+        s.connect_for(follower, 800)?;
+        s.write(b"reported")?;
+        s.wait(620)?;
+        s.write(b"answered, but not reported")?;
+        s.lose_leader_now(Stop::Kill)
+    });
+}
