@@ -125,7 +125,7 @@ def the_console(rig):
     rig.zk.get_children(path, watch=lambda event: None)
     same([(it["session"], it["kinds"]) for it in rig.json(*admin, "watchers", path)], [(hex(rig.zk.client_id[0]), "children")])
     same(rig.json(*admin, "owner", f"{path}/mine")[0]["user"], "super")
-    has(rig.shell(*admin, "rm", "-r", "/seen", code=2).err, "3 znodes.*1 of them ephemeral.\n  1 watcher on 127.0.0.1")
+    has(rig.shell(*admin, "rm", "-r", "/seen", code=2).err, "3 znodes.*1 of them ephemeral. The servers are 127.0.0.1:[0-9]+.\n  1 watcher on 127.0.0.1")
     until("a hot path", lambda: [rig.zk.get(path) for _ in range(100)] and path in rig.shell(*admin, "top", "paths", "-i", "0").out)
 
 
