@@ -47,7 +47,7 @@ def main():
         took = time.monotonic() - began
         print(*(line for line in said.splitlines() if not line.startswith(("create", "\t"))), sep="\n")
         report = load.communicate()[0]
-        expect(load.returncode == 0 and json.loads(report)["errors"] == 0, f"the load has lost a connection, or met errors: {report}")
+        expect(load.returncode == 0 and json.loads(report)["errors"] == {}, f"the load has lost a connection, or met errors: {report}")
         expect(metric(leader, "ringkeeper_epoch") == epoch, "there was an election")
         expect(metric(leader, "znode_count") == count, "znodes are missing")
         print(report.strip())
