@@ -154,8 +154,12 @@ impl<M: Machine> Cluster<M> {
             .filter(|it| has_room && is_whole && is_continued && this.disk.heads().all(|head| head.floor <= it.floor));
         let has_journal =
             |reach: &Reach| this.disk.heads().any(|it| it.floor == reach.floor && it.zxid < reach.through);
-        let start =
-            noted.filter(has_journal).and_then(|it| Source::new(&files, it, &Bounds::NONE, WallMs(0)).start().ok());
+        let start = noted.filter(has_journal).and_then(|reach| {
+            let bounds = Bounds::NONE;
+            let source = Source::new(&files, reach, &bounds, WallMs(0));
+            // A server's sweep has removed the links of an abandoned attempt by now.
+            source.drop_unneeded(&earlier::list(&files)).and_then(|()| source.start()).ok()
+        });
         past.due.remove(&member);
         past.due.extend(start.map(|(zxid, _)| (member, (succession.floor, zxid))));
         if let Ok(Some(kept)) = earlier::prepare(&files, succession) {

@@ -121,8 +121,11 @@ impl<M: Machine> Cluster<M> {
                 let reply = Reply::decode(payload).map_err(|error| error.to_string())?;
                 let (_, value) = link.asked.pop_front().filter(|it| it.0 == reply.xid).ok_or("a reply out of order")?;
                 let has_failed = reply.error != 0 || reply.body.rest().starts_with(&[0xff; 4]);
-                if value.is_some_and(|value| !has_failed && !commits.shared_values.contains(&value)) {
-                    return Err(format!("xid {} is called done, and is not committed", reply.xid));
+                if let Some(value) = value.filter(|value| !has_failed && !commits.shared_values.contains(value)) {
+                    return Err(format!(
+                        "{value:?} is not committed, but called done by {payload:?}; the last that is: {:?}",
+                        commits.shared_values.last()
+                    ));
                 }
             } else {
                 self.shared.session = Welcome::decode(payload, false).map_err(|error| error.to_string())?.session;
