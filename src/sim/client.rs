@@ -26,7 +26,7 @@ pub struct Client {
     pub password: [u8; 16],
     pub timeout_ms: i32,
     pub last_zxid: i64,
-    next_xid: i32,
+    pub next_xid: i32,
     /// Requests on this connection that are not answered yet.
     pub asked: VecDeque<(i32, Op)>,
     /// Identities that it has proved on this connection, or is about to.

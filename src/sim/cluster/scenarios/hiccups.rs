@@ -294,3 +294,23 @@ fn writes_wait_at_a_paused_leader_whose_data_takes_long_to_read() {
         s.within(2_500, 62, |s| s.write(b"of its own client"))
     });
 }
+
+#[test]
+fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
+    scenario(&calm(), "a deposed leader tells writes from syncs", Invariant(5), |s| {
+        let [leader, follower, other] = s.roles();
+        s.connect_to(leader)?;
+        s.stop(other);
+        s.wait(200)?;
+        s.cut(leader, follower);
+        s.submit(set(b"has the xid of the sync"));
+        s.clients[CLIENT].next_xid -= 1;
+        s.submit(Op::Sync { path: "/".into() });
+        s.wait(20)?;
+        s.restart(follower)?;
+        s.heal_at_once();
+        // With one xid, only its form shows that a reply is another request's.
+        s.until("both are answered", |s| s.clients[CLIENT].asked.is_empty())
+            .map_err(|why| why.replace("record ends early", "it is the sync's reply (invariant 5)"))
+    });
+}

@@ -277,11 +277,18 @@ impl Forwarding {
 
     /// This server leads no more. Its clients' requests count as if it had forwarded them.
     pub fn on_deposed(&mut self, cx: &mut Context<'_>) {
-        let mut syncs = BTreeMap::new();
-        for (zxid, submit) in self.ordered.iter().filter(|(_, submit)| submit.op == OpCode::Sync) {
-            syncs.insert((submit.origin, submit.xid.0, *zxid), 0);
+        let (mut syncs, mut writes) = (BTreeMap::new(), BTreeSet::new());
+        for (zxid, submit) in &self.ordered {
+            let key = (submit.origin, submit.xid.0, *zxid);
+            if submit.op == OpCode::Sync {
+                syncs.insert(key, 0);
+            } else if *zxid > cx.core.last_released && mark("a deposed leader tells writes from syncs") {
+                writes.insert(key);
+            }
         }
         cx.core.waiting.take_answers(|zxid, answer| match answer.kind {
+            // A sync has the zxid of the write before it, and a client may give both one xid.
+            AnswerKind::Reply { xid, .. } if writes.remove(&(answer.to, xid.0, zxid)) => false,
             AnswerKind::Reply { xid, error: None, .. } => {
                 syncs.get_mut(&(answer.to, xid.0, zxid)).map(|count| *count += 1).is_some()
             }
