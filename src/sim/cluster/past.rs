@@ -157,8 +157,9 @@ impl<M: Machine> Cluster<M> {
         let start = noted.filter(has_journal).and_then(|reach| {
             let bounds = Bounds::NONE;
             let source = Source::new(&files, reach, &bounds, WallMs(0));
-            // A server's sweep has removed the links of an abandoned attempt by now.
-            source.drop_unneeded(&earlier::list(&files)).and_then(|()| source.start()).ok()
+            // A server's sweep has removed the links of an abandoned attempt by now. A first journal reads none.
+            let listed = if reach.floor.0 > 0 { earlier::list(&files) } else { Vec::new() };
+            source.drop_unneeded(&listed).and_then(|()| source.start()).ok()
         });
         past.due.remove(&member);
         past.due.extend(start.map(|(zxid, _)| (member, (succession.floor, zxid))));
