@@ -119,6 +119,11 @@ impl Disk {
         self.snapshots.insert(to.0, self.snapshots[&from.0].clone());
     }
 
+    #[cfg(test)]
+    pub(super) fn lose_segment(&mut self, id: SegmentId) {
+        self.segments.remove(&id.0);
+    }
+
     pub(super) fn take_snapshots_of(&mut self, old: Disk) {
         self.snapshots = old.snapshots;
     }

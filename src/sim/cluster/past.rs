@@ -12,6 +12,7 @@ use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed
 use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
 use super::machine::Machine;
@@ -156,9 +157,11 @@ impl<M: Machine> Cluster<M> {
             |reach: &Reach| this.disk.heads().any(|it| it.floor == reach.floor && it.zxid < reach.through);
         let start = noted.filter(has_journal).and_then(|reach| {
             let bounds = Bounds::NONE;
-            let source = Source::new(&files, reach, &bounds, WallMs(0));
-            // A server's sweep has removed the links of an abandoned attempt by now. A first journal reads none.
-            let listed = if reach.floor.0 > 0 { earlier::list(&files) } else { Vec::new() };
+            // The links of an abandoned attempt are no past that must stay. A copy is swept, so the product still meets them.
+            let copy = MemberFiles { history: &files.history.clone(), ..files };
+            let source = Source::new(&copy, reach, &bounds, WallMs(0));
+            let mut listed = earlier::list(&copy);
+            listed.retain(|_| mark("abandoned links do not count"));
             source.drop_unneeded(&listed).and_then(|()| source.start()).ok()
         });
         past.due.remove(&member);

@@ -7,6 +7,7 @@
 //! ends in an empty marker, so the last acknowledged record is soon not the last batch.)
 
 use ringkeeper_wire::base::{Zxid, limits};
+use ringkeeper_wire::marks::mark;
 
 use super::batch::{BatchHeader, FORMAT};
 use super::{BatchId, SegmentId};
@@ -94,6 +95,8 @@ pub struct Recovery {
     /// The header of the last valid batch.
     last: Option<BatchHeader>,
     is_first: bool,
+    /// See [`Recovery::demand_overlap`].
+    demands_overlap: bool,
     position: JournalPosition,
 }
 
@@ -102,7 +105,7 @@ impl Recovery {
     /// journal yet.
     pub fn new(snapshot: Zxid, fresh_journal: u64) -> Recovery {
         let position = JournalPosition::fresh(fresh_journal, snapshot);
-        Recovery { snapshot, expected: None, last: None, is_first: true, position }
+        Recovery { snapshot, expected: None, last: None, is_first: true, demands_overlap: false, position }
     }
 
     /// A scan of the history that `snapshot` says it belongs to: older segments than its floor are not looked at,
@@ -114,6 +117,13 @@ impl Recovery {
         recovery.position.floor = floor;
         recovery.position.next_segment = floor.max(recovery.position.next_segment);
         recovery
+    }
+
+    /// Refuses a journal that has neither its own first batch nor the snapshot's zxid. Otherwise the first record of any
+    /// later epoch passes for the snapshot's successor, although zxids do not show where an epoch has ended.
+    #[doc(hidden)]
+    pub fn demand_overlap(&mut self) {
+        self.demands_overlap = true;
     }
 
     /// Skips a segment in front of those that are read: the snapshot has all of it. `through`: an upper bound of its
@@ -258,7 +268,9 @@ impl Recovery {
         let first = Zxid(header.first_zxid.get());
         let starts_after = header.starts_after();
         let new_epoch = header.record_count.get() > 0 && first.epoch() > self.snapshot.epoch() && first.counter() <= 1;
-        if self.last.is_none() && starts_after > self.snapshot && !new_epoch {
+        let begins_journal = header.batch() == BatchId(1) || id == self.position.floor;
+        let may_hide_loss = || self.demands_overlap && !begins_journal && mark("a new epoch hides a lost segment");
+        if self.last.is_none() && starts_after > self.snapshot && (!new_epoch || may_hide_loss()) {
             return Err(damage(
                 format!("the journal starts after zxid {starts_after}, the snapshot ends at {}", self.snapshot),
                 "put the missing journal files or the newer snapshot back",

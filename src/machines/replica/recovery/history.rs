@@ -179,6 +179,9 @@ pub fn rebuild(
     };
     let snapshot = usable.contains(&state.zxid).then_some(state.zxid);
     let mut recovery = Recovery::of_history(state.zxid, inventory.floor, journal, fresh_journal.max(1));
+    if !may_be_purged_through(media, inventory, state.zxid) {
+        recovery.demand_overlap();
+    }
     let covered = covered(media, inventory, state.zxid, journal);
     covered.iter().for_each(|(segment, through)| recovery.covered(*segment, *through));
     let mut bytes = Vec::new();
@@ -210,6 +213,20 @@ pub fn rebuild(
     state.tree.expect_no_more();
     let position = recovery.finish().map_err(BootError::Damage)?;
     Ok(Rebuilt { state, snapshot, position })
+}
+
+/// Whether the directory looks as the first release may leave it: its purge also deleted the segment that ends exactly
+/// at the only snapshot. The digest of the next record then proves that the tree has missed nothing.
+fn may_be_purged_through(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
+    let has_digest = |segment: &SegmentId| {
+        let mut bytes = Vec::new();
+        let _ = media.read_segment_at(*segment, 0, limits::BATCH_BYTES_MAX, &mut bytes);
+        let digest = journal::peek_records(*segment, &bytes).next().and_then(|record| txn::decode(record).ok()?.digest);
+        digest.is_some_and(|digest| digest.version == DIGEST_VERSION)
+    };
+    inventory.snapshots == [snapshot]
+        && snapshot.counter() > 0
+        && inventory.segments.iter().find(|segment| **segment >= inventory.floor).is_some_and(has_digest)
 }
 
 /// The segments that need not be read, oldest first, because a later one begins at or before the snapshot. Skipping

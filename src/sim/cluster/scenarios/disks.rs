@@ -1,6 +1,8 @@
 //! Full and damaged disks.
 
 use ringkeeper_machines::replica::room::Level;
+use ringkeeper_state::journal::starts_after;
+use ringkeeper_wire::base::Epoch;
 
 use super::script::set;
 use super::*;
@@ -194,4 +196,41 @@ fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
             _ => Err("the disk stays low on room, although old snapshots fill it (invariant 39)".into()),
         }
     });
+}
+
+/// The segment before the first one of an epoch is gone. `is_needed`: it had a record after the member's only snapshot.
+fn lose_the_end_of_an_epoch(s: &mut Script, is_needed: bool) -> Step {
+    let [leader, follower, other] = s.roles();
+    s.connect_to(leader)?;
+    let fills_a_segment = [7; 40_000];
+    s.write(&fills_a_segment)?;
+    s.snapshot(follower)?;
+    if is_needed {
+        s.write(&fills_a_segment)?;
+    }
+    s.let_lead(other)?;
+    // The record of a refused write has no digest that would show the loss.
+    s.request(if is_needed { Op::Delete { path: "/none".into(), version: -1 } } else { set(b"has a digest") })?;
+    s.wait(200)?;
+    s.stop(follower);
+    let (epoch, this) = (s.epoch(), &mut s.members[follower]);
+    for id in this.disk.segment_ids() {
+        if this.disk.segment(id).and_then(|it| starts_after(id, it)).is_some_and(|zxid| Epoch::of(zxid) < epoch) {
+            this.disk.lose_segment(id);
+        }
+    }
+    this.lost = is_needed;
+    s.boot(follower)?;
+    assert!(is_needed || !s.members[follower].file_faults.is_damaged);
+    s.must_agree()
+}
+
+#[test]
+fn the_segment_between_a_snapshot_and_a_new_epoch_is_lost() {
+    scenario(&calm(), "a new epoch hides a lost segment", Invariant(34), |s| lose_the_end_of_an_epoch(s, true));
+}
+
+#[test]
+fn the_first_release_has_purged_the_segment_that_ends_with_the_snapshot_and_its_epoch() {
+    SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &|s: &mut Script| lose_the_end_of_an_epoch(s, false))));
 }

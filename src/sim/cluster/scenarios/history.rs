@@ -167,3 +167,35 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
         s.question_the_past()
     });
 }
+
+/// The link of a purged segment makes the history look longer until the next sweep. The check must not demand that part.
+#[test]
+fn an_abandoned_synchronization_leaves_a_link_to_a_segment_that_is_purged() {
+    let plan = Plan { snapshots_only: true, ..calm() };
+    scenario(&plan, "abandoned links do not count", Invariant(64), |s| {
+        let [leader, follower, other] = s.roles();
+        s.connect_to(leader)?;
+        s.write(b"old")?;
+        s.wait(200)?;
+        s.restart(follower)?;
+        s.until("the snapshot arrives", |s| s.members[follower].disk.draft_zxid().is_some())?;
+        s.members[follower].disk.snapshot_abort();
+        s.stop(follower);
+        for snapshots_only in [false, true] {
+            s.plan.snapshots_only = snapshots_only;
+            [follower, leader, other].into_iter().for_each(|member| s.stop(member));
+            [leader, other].into_iter().try_for_each(|member| s.boot(member))?;
+            s.settle()?;
+            s.boot(follower)?;
+            s.settle()?;
+            s.connect_to(leader)?;
+            (0..12).try_for_each(|_| s.write(b"into later segments"))?;
+            s.snapshot(follower)?;
+            s.write(b"after the snapshot")?;
+            s.wait(200)?;
+            let disk = &mut s.members[follower].disk;
+            disk.lose_segment(disk.segment_ids()[0]);
+        }
+        Ok(())
+    });
+}
