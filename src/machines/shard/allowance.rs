@@ -17,7 +17,10 @@ use ringkeeper_state::watch::{Mode, WatchTable};
 pub use ringkeeper_wire::base::Allowance;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Now, limits};
 
+use super::clients::Clients;
 use super::conn::{Conn, Phase};
+use super::counters::Counters;
+use super::handlers::ReadHandler;
 use super::long_reply::PIECE_BYTES;
 use super::{Effects, Settings, Shard};
 
@@ -127,59 +130,57 @@ impl Shard {
     /// The same shard as one of several that lend each other memory for clients.
     #[doc(hidden)]
     pub fn in_pool(mut self, pool: &Pool) -> Shard {
-        self.allowance.pool = Some((pool.clone(), 0));
+        self.clients.allowance.pool = Some((pool.clone(), 0));
         if self.settings.shard_count > 1 {
-            self.listings.share_through(pool.1.clone());
+            self.committed.listings.share_through(pool.1.clone());
         }
         self
     }
+}
 
+impl Clients {
     /// Whether the watches that a client brings from another server fit in here. All or none: a client would not know
     /// which of them are lost.
-    pub(super) fn permits_set_watches(&mut self, conn: ConnId, count: usize) -> bool {
+    pub(super) fn permits_set_watches(&mut self, counters: &mut Counters, conn: ConnId, count: usize) -> bool {
         let permits = self.allowance.permits_watches(&self.watches, conn, count);
         if !permits {
-            self.metrics.meet(Limit::Watches);
+            counters.metrics.meet(Limit::Watches);
         }
         permits
     }
+}
 
-    /// The memory that this shard's clients take, in bytes.
-    pub(super) fn client_memory(&self) -> usize {
-        self.conns.memory()
-            + self.outstanding.bytes
-            + self.watches.bytes()
-            + self.word_requests.bytes
-            + self.shared_bodies.bytes()
-    }
-
+impl ReadHandler<'_> {
     /// While all clients together take too much memory, drops the names of listed parents, then closes the callers of
     /// four-letter words, then refuses pending reads, then closes the largest connections.
     #[inline]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
-        if self.client_memory() + self.listings.memory() > self.allowance.memory_bytes {
+        if self.clients.memory() + self.committed.listings.memory() > self.clients.allowance.memory_bytes {
             self.close_largest(now, out);
         }
     }
 
     #[cold]
     fn close_largest(&mut self, now: Now, out: &mut Effects) {
-        self.listings.trim(self.allowance.for_listings(self.client_memory()), now.mono);
-        if self.client_memory() <= self.allowance.memory_bytes {
+        self.committed.listings.trim(self.clients.allowance.for_listings(self.clients.memory()), now.mono);
+        if self.clients.memory() <= self.clients.allowance.memory_bytes {
             return;
         }
-        self.conns.trim();
-        while self.client_memory() > self.allowance.memory_bytes && self.drop_word_request(now, out) {}
-        while self.client_memory() > self.allowance.memory_bytes && self.drop_largest_read(PIECE_BYTES, now, out) {}
-        let taken =
-            |c: &Conn| (c.memory() + c.shared_memory() + c.queue.bytes() + self.watches.bytes_of(c.id.slot), c.id);
-        let mut by_size: Vec<_> = self.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
+        self.clients.conns.trim();
+        while self.clients.memory() > self.clients.allowance.memory_bytes && self.words().drop_word_request(now, out) {}
+        while self.clients.memory() > self.clients.allowance.memory_bytes
+            && self.drop_largest_read(PIECE_BYTES, now, out)
+        {}
+        let taken = |c: &Conn| {
+            (c.memory() + c.shared_memory() + c.queue.bytes() + self.clients.watches.bytes_of(c.id.slot), c.id)
+        };
+        let mut by_size: Vec<_> = self.clients.conns.iter().filter(|c| c.phase != Phase::Closing).map(taken).collect();
         by_size.sort_unstable_by_key(|(bytes, _)| *bytes);
-        while self.client_memory() > self.allowance.memory_bytes
+        while self.clients.memory() > self.clients.allowance.memory_bytes
             && let Some((_, conn)) = by_size.pop()
         {
-            self.metrics.meet(Limit::ClientMemory);
-            self.abort_for_fault(
+            self.counters.metrics.meet(Limit::ClientMemory);
+            self.clients.abort_for_fault(
                 conn,
                 "the memory for clients is used up, and it takes the most (ringkeeper.clientMemoryMb)",
                 now,

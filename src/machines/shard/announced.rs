@@ -7,8 +7,10 @@ use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{ConnId, Now, Stat};
 use ringkeeper_wire::codec::extension::announced;
 
+use super::committed::Committed;
 use super::conn::Phase;
-use super::{Effects, Shard};
+use super::handlers::WordHandler;
+use super::{Effects, Settings, Shard};
 use crate::admin::{KeeperFlags, KeeperWord, Word};
 
 /// The phase of a caller whose word the replica answers. `ruok` itself never waits.
@@ -23,6 +25,13 @@ pub enum FlagsRead {
     Later,
     /// As ClickHouse does.
     First,
+}
+
+#[derive(Default)]
+pub struct OfferedFlags {
+    /// Every voter could order Keeper's writes.
+    pub has_keeper_writes: bool,
+    withheld: KeeperFlags,
 }
 
 #[derive(Clone, Copy)]
@@ -52,18 +61,22 @@ impl Announcements {
     }
 }
 
-impl Shard {
-    pub(super) fn announcements(&self) -> Announcements {
-        let has_keeper_writes = self.has_keeper_writes || self.settings.serves_from_start;
-        Announcements(KeeperFlags::offered(has_keeper_writes).without(self.withheld_flags))
+impl Committed {
+    pub(super) fn announcements(&self, settings: &Settings) -> Announcements {
+        let has_keeper_writes = self.flags.has_keeper_writes || settings.serves_from_start;
+        Announcements(KeeperFlags::offered(has_keeper_writes).without(self.flags.withheld))
     }
+}
 
+impl Shard {
     /// `ringkeeper.withholdKeeperFlags`. The operations are still served.
     #[doc(hidden)]
     pub fn withhold_flags(&mut self, flags: KeeperFlags) {
-        self.withheld_flags = flags;
+        self.committed.flags.withheld = flags;
     }
+}
 
+impl WordHandler<'_> {
     pub(super) fn on_keeper_word(
         &mut self,
         conn: ConnId,
@@ -72,18 +85,22 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        self.stats.received += 1;
+        self.counters.stats.received += 1;
         let text = match word {
             _ if !self.settings.words.allows_keepers(word) => {
                 format!("{} is not executed because it is not in the whitelist.\n", String::from_utf8_lossy(&bytes))
             }
-            KeeperWord::Apiv => self.announcements().0.api_version().to_owned(),
-            KeeperWord::Ftfl => {
-                self.announcements().0.each().map(|(name, is_on)| format!("{name}\t{}\n", u8::from(is_on))).collect()
-            }
+            KeeperWord::Apiv => self.committed.announcements(self.settings).0.api_version().to_owned(),
+            KeeperWord::Ftfl => self
+                .committed
+                .announcements(self.settings)
+                .0
+                .each()
+                .map(|(name, is_on)| format!("{name}\t{}\n", u8::from(is_on)))
+                .collect(),
             KeeperWord::Lgif | KeeperWord::Csnp | KeeperWord::Rqld | KeeperWord::Ydld => {
-                self.conns.get_mut(conn).into_iter().for_each(|c| c.phase = AWAITS_KEEPER_WORD);
-                return out.mail.push(ToReplica::KeeperWord { origin: self.origin(conn), word: bytes });
+                self.clients.conns.get_mut(conn).into_iter().for_each(|c| c.phase = AWAITS_KEEPER_WORD);
+                return out.mail.push(ToReplica::KeeperWord { origin: self.clients.origin(conn), word: bytes });
             }
         };
         self.reply_to_words(&[conn], text, now, out);

@@ -15,8 +15,10 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::RequestHeader;
 use ringkeeper_wire::codec::{Reader, frame};
 
+use super::clients::Clients;
+use super::counters::Counters;
 use super::oversized::head_of;
-use super::{Effects, Shard};
+use super::{Effects, Settings, Shard};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Reads {
@@ -67,34 +69,10 @@ impl Shard {
         self.barriers.are_for_all = are_for_all;
     }
 
-    /// The reads of a new connection.
-    pub(super) fn usual_reads(&self) -> Reads {
-        match self.barriers.are_for_all && !self.settings.serves_from_start {
-            true => Reads::Linearizable { cleared_bytes: 0 },
-            false => Reads::Local,
-        }
-    }
-
-    /// The client asks for it. That ends the visit: the requests behind it must take the other way.
-    pub(super) fn make_linearizable(&mut self, conn: ConnId) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
-        if c.extras.reads() == Reads::Local && !self.settings.serves_from_start {
-            c.extras.used().reads = Reads::Linearizable { cleared_bytes: 0 };
-            self.defer(conn);
-        }
-    }
-
-    fn cleared_bytes(&self, conn: ConnId) -> Option<u32> {
-        match self.conns.get(conn)?.extras.reads() {
-            Reads::Local => None,
-            Reads::Linearizable { cleared_bytes } => Some(cleared_bytes),
-        }
-    }
-
     /// Where the first read begins that needs a barrier and has not had it.
     #[inline(never)]
     pub(super) fn first_uncleared_read(&mut self, conn: ConnId, bytes: &[u8]) -> Option<usize> {
-        let cleared_bytes = self.cleared_bytes(conn)?;
+        let cleared_bytes = self.clients.cleared_bytes(conn)?;
         if cleared_bytes > 0 {
             self.prefetch(bytes);
         }
@@ -110,12 +88,13 @@ impl Shard {
         first_read: Option<usize>,
         out: &mut Effects,
     ) {
-        let Some(cleared_bytes) = self.cleared_bytes(conn) else { return };
-        let must_wait = first_read == Some(used) && self.conns.get(conn).is_some_and(|c| self.may_take(c));
-        if must_wait && self.service != Service::Everybody {
+        let Some(cleared_bytes) = self.clients.cleared_bytes(conn) else { return };
+        let must_wait =
+            first_read == Some(used) && self.clients.conns.get(conn).is_some_and(|c| self.clients.may_take(c));
+        if must_wait && self.gate.service != Service::Everybody {
             // A read-only server has no quorum to ask.
-            self.turn_away(conn, out);
-        } else if let Some(c) = self.conns.get_mut(conn) {
+            self.liveness.turn_away(&mut self.clients, conn, out);
+        } else if let Some(c) = self.clients.conns.get_mut(conn) {
             c.extras.used().reads = Reads::Linearizable { cleared_bytes: cleared_bytes.saturating_sub(used as u32) };
             if must_wait {
                 c.is_stalled = true;
@@ -141,32 +120,50 @@ impl Shard {
         None
     }
 
-    /// At the end of a turn, so that all reads of that turn share the barrier.
-    pub(super) fn ask_for_barrier(&mut self, out: &mut Effects) {
-        let barriers = &mut self.barriers;
-        std::mem::swap(&mut barriers.asked, &mut barriers.next);
-        barriers.number = barriers.number % i32::MAX + 1;
-        self.metrics.count_extra(Extra::ReadBarriers);
-        out.mail.push(ToReplica::Submit(Submit {
-            origin: Origin::barrier(self.settings.shard),
-            session: SessionId::NONE,
-            xid: Xid(barriers.number),
-            op: OpCode::Sync,
-            body: Bytes::new(),
-            ids: AuthIds::default(),
-        }));
-    }
-
     pub(super) fn on_barrier(&mut self, answer: &AnswerKind, now: Now, out: &mut Effects) {
         if !matches!(answer, AnswerKind::Reply { xid, .. } if xid.0 == self.barriers.number) {
             return;
         }
         for (conn, cleared_bytes) in std::mem::take(&mut self.barriers.asked) {
-            let Some(c) = self.conns.get_mut(conn) else { continue };
+            let Some(c) = self.clients.conns.get_mut(conn) else { continue };
             (c.extras.used().reads, c.is_stalled) = (Reads::Linearizable { cleared_bytes }, false);
-            self.budget.begin_visit();
+            self.clients.budget.begin_visit();
             self.resume_input(conn, now, out);
-            self.end_visit(conn);
+            self.clients.end_visit(conn);
+        }
+    }
+}
+
+impl Barriers {
+    /// The reads of a new connection.
+    pub(super) fn usual_reads(&self, settings: &Settings) -> Reads {
+        match self.are_for_all && !settings.serves_from_start {
+            true => Reads::Linearizable { cleared_bytes: 0 },
+            false => Reads::Local,
+        }
+    }
+
+    /// At the end of a turn, so that all reads of that turn share the barrier.
+    pub(super) fn ask_for_barrier(&mut self, counters: &mut Counters, settings: &Settings, out: &mut Effects) {
+        std::mem::swap(&mut self.asked, &mut self.next);
+        self.number = self.number % i32::MAX + 1;
+        counters.metrics.count_extra(Extra::ReadBarriers);
+        out.mail.push(ToReplica::Submit(Submit {
+            origin: Origin::barrier(settings.shard),
+            session: SessionId::NONE,
+            xid: Xid(self.number),
+            op: OpCode::Sync,
+            body: Bytes::new(),
+            ids: AuthIds::default(),
+        }));
+    }
+}
+
+impl Clients {
+    fn cleared_bytes(&self, conn: ConnId) -> Option<u32> {
+        match self.conns.get(conn)?.extras.reads() {
+            Reads::Local => None,
+            Reads::Linearizable { cleared_bytes } => Some(cleared_bytes),
         }
     }
 }

@@ -14,6 +14,8 @@ use ringkeeper_wire::codec::extension::Extension;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::RequestHeader;
 
+use super::clients::Clients;
+use super::counters::Counters;
 use super::{Effects, Shard};
 
 /// An estimate of work, in nanoseconds of a core, on the generous side. The gauge `max_client_turn_us` exports the
@@ -120,56 +122,45 @@ impl Shard {
     ///
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
-        self.budget.begin_turn();
-        self.watches.sweep(limits::WATCHES_AT_ONCE);
+        self.clients.budget.begin_turn();
+        self.clients.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_deferred_work() {
             self.serve_deferred(now, out);
-            if self.word_requests.has_work() {
+            if self.clients.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
             if self.barriers.is_due() {
-                self.ask_for_barrier(out);
+                self.barriers.ask_for_barrier(&mut self.counters, &self.settings, out);
             }
-            self.budget.begin_turn();
+            self.clients.budget.begin_turn();
         }
-        self.enforce_memory_limit(now, out);
+        self.reads().enforce_memory_limit(now, out);
     }
 
     fn serve_deferred(&mut self, now: Now, out: &mut Effects) {
-        for _ in 0..self.budget.deferred.len() {
-            let Some(conn) = self.budget.deferred.pop_front() else { break };
-            let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_deferred) else { continue };
+        for _ in 0..self.clients.budget.deferred.len() {
+            let Some(conn) = self.clients.budget.deferred.pop_front() else { break };
+            let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.is_deferred) else { continue };
             if c.turns_to_skip > 0 {
                 c.turns_to_skip -= 1;
-                self.budget.deferred.push_back(conn);
+                self.clients.budget.deferred.push_back(conn);
                 continue;
             }
             c.is_deferred = false;
-            self.budget.begin_visit();
-            self.serve_queue(conn, now, out);
+            self.clients.budget.begin_visit();
+            self.reads().serve_queue(conn, now, out);
             self.resume_input(conn, now, out);
-            self.end_visit(conn);
-            if self.budget.is_turn_over() {
+            self.clients.end_visit(conn);
+            if self.clients.budget.is_turn_over() {
                 break;
             }
-        }
-    }
-
-    /// Makes a connection skip some turns if its visit has cost several budgets.
-    #[inline]
-    pub(super) fn end_visit(&mut self, conn: ConnId) {
-        if !self.budget.is_visit_over() {
-            return;
-        }
-        if let Some(c) = self.conns.get_mut(conn) {
-            c.turns_to_skip = self.budget.turns_overdrawn();
         }
     }
 
     /// As [`TurnBudget::defers`], for the payload of a frame.
     pub(super) fn exceeds_turn_budget(&self, payload: &[u8]) -> bool {
         let op = || RequestHeader::decode(&mut Reader::new(payload)).map(|header| OpCode::from_i32(header.op));
-        self.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
+        self.clients.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
     }
 
     /// Whether work is deferred: requests that have come already, many watches of closed connections, lists for
@@ -183,40 +174,55 @@ impl Shard {
     /// As [`Shard::has_left`], which is the name in the library's interface.
     #[doc(hidden)]
     pub fn has_deferred_work(&self) -> bool {
-        !self.budget.deferred.is_empty()
-            || self.watches.forgotten_count() > limits::WATCHES_AT_ONCE
-            || self.word_requests.has_work()
+        !self.clients.budget.deferred.is_empty()
+            || self.clients.watches.forgotten_count() > limits::WATCHES_AT_ONCE
+            || self.clients.word_requests.has_work()
             || self.barriers.is_due()
     }
 
+    /// The cost of a request that has to be queued, as the tree is now.
+    pub(super) fn cost(&self, op: Option<OpCode>, payload: &[u8]) -> Cost {
+        let node = |reader: &mut Reader<'_>| reader.string().ok().and_then(|path| self.committed.tree.get(&path));
+        let reader = &mut Reader::new(payload.get(RequestHeader::BYTES..).unwrap_or_default());
+        let answer = match op {
+            Some(OpCode::GetData) => node(reader).map_or(0, |node| bytes(node.data().map_or(0, <[u8]>::len))),
+            Some(OpCode::GetChildren | OpCode::GetChildren2) => {
+                node(reader).map_or(0, |node| self.committed.listing_cost(&node))
+            }
+            // The real cost is not known, so no other request may be queued with this one.
+            Some(OpCode::GetEphemerals | OpCode::MultiRead | OpCode::SetWatches | OpCode::SetWatches2) => {
+                self.clients.budget.queue_cost_max()
+            }
+            None if is_extension_read(payload) => self.clients.budget.queue_cost_max(),
+            _ => 0,
+        };
+        REQUEST + bytes(payload.len()) + answer
+    }
+}
+
+impl Clients {
+    /// Makes a connection skip some turns if its visit has cost several budgets.
+    #[inline]
+    pub(super) fn end_visit(&mut self, conn: ConnId) {
+        if !self.budget.is_visit_over() {
+            return;
+        }
+        if let Some(c) = self.conns.get_mut(conn) {
+            c.turns_to_skip = self.budget.turns_overdrawn();
+        }
+    }
+
     /// Defers the remaining requests of this connection to a later turn, or until its lent reply is sent.
-    pub(super) fn defer(&mut self, conn: ConnId) {
+    pub(super) fn defer(&mut self, counters: &mut Counters, conn: ConnId) {
         if let Some(c) = self.conns.get_mut(conn).filter(|c| !c.is_deferred) {
             if c.is_lending() {
                 self.blocked.insert(conn);
                 return;
             }
             c.is_deferred = true;
-            self.metrics.meet(Limit::Turn);
+            counters.metrics.meet(Limit::Turn);
             self.budget.deferred.push_back(conn);
         }
-    }
-
-    /// The cost of a request that has to be queued, as the tree is now.
-    pub(super) fn cost(&self, op: Option<OpCode>, payload: &[u8]) -> Cost {
-        let node = |reader: &mut Reader<'_>| reader.string().ok().and_then(|path| self.tree.get(&path));
-        let reader = &mut Reader::new(payload.get(RequestHeader::BYTES..).unwrap_or_default());
-        let answer = match op {
-            Some(OpCode::GetData) => node(reader).map_or(0, |node| bytes(node.data().map_or(0, <[u8]>::len))),
-            Some(OpCode::GetChildren | OpCode::GetChildren2) => node(reader).map_or(0, |node| self.listing_cost(&node)),
-            // The real cost is not known, so no other request may be queued with this one.
-            Some(OpCode::GetEphemerals | OpCode::MultiRead | OpCode::SetWatches | OpCode::SetWatches2) => {
-                self.budget.queue_cost_max()
-            }
-            None if is_extension_read(payload) => self.budget.queue_cost_max(),
-            _ => 0,
-        };
-        REQUEST + bytes(payload.len()) + answer
     }
 }
 

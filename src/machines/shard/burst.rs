@@ -13,9 +13,13 @@ use ringkeeper_wire::codec::reply;
 use ringkeeper_wire::codec::request::PlainRead;
 
 use super::budget::{self, Cost, TurnBudget};
+use super::clients::Clients;
+use super::committed::Committed;
+use super::counters::Answered;
+use super::handlers::ReadHandler;
 use super::lending::LENT_BYTES_MIN;
 use super::queue::Pending;
-use super::serve::{Answered, RequestMeta, View, count_read};
+use super::serve::{RequestMeta, View, count_read};
 use super::{Effects, Shard};
 
 /// The replies of one burst. All its requests have the same operation, and came in the same turn.
@@ -74,25 +78,27 @@ impl Shard {
     /// Takes the plain reads at the front of `bytes`, and returns how many bytes they have. The connection must be
     /// allowed a request, and not one that is late.
     pub(super) fn take_burst(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
-        let Some(c) = self.conns.get(conn).filter(|c| self.settings.admits(&c.ids)) else { return 0 };
+        let Some(c) = self.clients.conns.get(conn).filter(|c| self.settings.admits(&c.ids)) else { return 0 };
         // No limit may apply to a request of a burst.
         let bytes_max = self.settings.frame_bytes_max.min(self.settings.field_bytes_max);
-        let bytes_max = bytes_max.min(self.outstanding.small_bytes_max());
+        let bytes_max = bytes_max.min(self.clients.outstanding.small_bytes_max());
         let (count, used, answered) = match c.queue.is_empty() {
-            true => self.answer_burst(conn, bytes, bytes_max, now),
-            false => self.queue_burst(conn, bytes, bytes_max, now),
+            true => self.reads().answer_burst(conn, bytes, bytes_max, now),
+            false => self.reads().queue_burst(conn, bytes, bytes_max, now),
         };
-        let Some(c) = self.conns.get_mut(conn).filter(|_| count > 0) else { return used };
+        let Some(c) = self.clients.conns.get_mut(conn).filter(|_| count > 0) else { return used };
         c.queue.stop_throttling();
         c.stats.received += count;
-        self.stats.received += count;
-        self.touches.touch(c, &self.lease, now.mono);
+        self.counters.stats.received += count;
+        self.liveness.touch(c, now.mono);
         if let Some(answered) = answered {
-            self.finish(conn, &answered, now, out);
+            self.replies().finish(conn, &answered, now, out);
         }
         used
     }
+}
 
+impl ReadHandler<'_> {
     /// Returns the number of requests, their bytes, and their replies.
     #[inline]
     fn answer_burst(
@@ -102,7 +108,10 @@ impl Shard {
         bytes_max: usize,
         now: Now,
     ) -> (u64, usize, Option<Answered>) {
-        let Shard { conns, tree, settings, metrics, budget, outstanding, applied, .. } = self;
+        let Clients { conns, budget, outstanding, .. } = self.clients;
+        let Committed { tree, applied, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let (Some(c), Some((first, _))) = (conns.get_mut(conn), cut(bytes, bytes_max)) else { return (0, 0, None) };
         let view = View { tree, rules: &settings.auth, ids: &c.ids };
         let (mut burst, mut rest) = (Burst::new(first.op, now.mono, *applied), bytes);
@@ -123,7 +132,7 @@ impl Shard {
         (burst.answered.count, bytes.len() - rest.len(), Some(burst.answered))
     }
 
-    /// As [`Shard::answer_burst`], for reads that have to wait behind earlier requests.
+    /// As [`ReadHandler::answer_burst`], for reads that have to wait behind earlier requests.
     #[inline]
     fn queue_burst(
         &mut self,
@@ -132,7 +141,9 @@ impl Shard {
         bytes_max: usize,
         now: Now,
     ) -> (u64, usize, Option<Answered>) {
-        let Shard { conns, tree, metrics, budget, outstanding, .. } = self;
+        let Clients { conns, budget, outstanding, .. } = self.clients;
+        let tree = &self.committed.tree;
+        let metrics = &mut self.counters.metrics;
         let Some(c) = conns.get_mut(conn) else { return (0, 0, None) };
         let (mut count, mut rest) = (0, bytes);
         while let Some((read, payload)) = cut(rest, bytes_max)
@@ -154,7 +165,10 @@ impl Shard {
     /// Serves the plain reads at the front of a connection's queue, as far as the visit's budget and the room in the
     /// output go. Returns whether there was any.
     pub(super) fn serve_queued_burst(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let Shard { conns, tree, settings, metrics, budget, outstanding, applied, .. } = self;
+        let Clients { conns, budget, outstanding, .. } = self.clients;
+        let Committed { tree, applied, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let Some(c) = conns.get_mut(conn).filter(|c| c.sliced.is_none()) else { return false };
         let Some(Pending::Local { payload, arrived: since, .. }) = c.queue.front() else { return false };
         let Some(first) = PlainRead::decode(payload) else { return false };
@@ -178,7 +192,7 @@ impl Shard {
         let count = burst.answered.count;
         if count > 0 {
             metrics.sample_many(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(since), count);
-            self.finish(conn, &burst.answered, now, out);
+            self.replies().finish(conn, &burst.answered, now, out);
         }
         count > 0
     }

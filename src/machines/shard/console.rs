@@ -15,7 +15,7 @@ use ringkeeper_state::tree::{AncestorAcls, Change};
 use ringkeeper_state::watch::Mode;
 use ringkeeper_wire::base::{AuthIds, ConnId, Id, Now, SessionId, Zxid, limits};
 
-use super::conn::{Conn, Phase};
+use super::handlers::ChangeHandler;
 use super::{Settings, Shard};
 
 /// A connection with a session.
@@ -63,7 +63,7 @@ pub struct Samples {
 impl Shard {
     /// The last transaction that [`Shard::tree`] contains.
     pub fn applied(&self) -> Zxid {
-        self.applied
+        self.committed.applied
     }
 
     pub fn settings(&self) -> &Settings {
@@ -73,22 +73,26 @@ impl Shard {
     /// The clients in a slice of the slots, and where the next slice begins.
     pub fn show_clients(&self, from: u32) -> (Vec<ClientInfo>, Option<u32>) {
         let end = from.saturating_add(limits::CONSOLE_SLICE);
-        let clients = (from..end).filter_map(|slot| self.client_in(slot)).map(|c| ClientInfo {
-            conn: self.conn_report(c),
+        let clients = (from..end).filter_map(|slot| self.clients.client_in(slot)).map(|c| ClientInfo {
+            conn: self.clients.conn_report(&self.settings, c),
             ids: c.ids.clone(),
-            watched_paths: self.watches.path_count_of(c.id.slot),
-            ephemerals: self.tree.ephemeral_count_of(c.session),
+            watched_paths: self.clients.watches.path_count_of(c.id.slot),
+            ephemerals: self.committed.tree.ephemeral_count_of(c.session),
             bytes: c.stats.bytes,
         });
-        (clients.collect(), ((end as usize) < self.conns.end()).then_some(end))
+        (clients.collect(), ((end as usize) < self.clients.conns.end()).then_some(end))
     }
 
     /// The wanted watches in a slice of the table, and where the next slice begins.
     pub fn show_watches(&self, from: u32, is_wanted: impl Fn(&str, Mode) -> bool) -> (Vec<WatchInfo>, Option<u32>) {
         let mut found = Vec::new();
-        let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
+        let next = self.clients.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
             if is_wanted(path, mode) {
-                found.extend(self.client_in(watcher).map(|c| WatchInfo { session: c.session, peer: c.peer, mode }));
+                found.extend(self.clients.client_in(watcher).map(|c| WatchInfo {
+                    session: c.session,
+                    peer: c.peer,
+                    mode,
+                }));
             }
         });
         (found, next)
@@ -98,9 +102,9 @@ impl Shard {
     #[doc(hidden)]
     pub fn show_watches_of(&self, session: SessionId, from: u32) -> (Vec<(String, Mode)>, Option<u32>) {
         let mut found = Vec::new();
-        let next = self.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
+        let next = self.clients.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {
             let is_short = path.len() <= limits::CONSOLE_PATH_BYTES_MAX;
-            if is_short && self.client_in(watcher).is_some_and(|c| c.session == session) {
+            if is_short && self.clients.client_in(watcher).is_some_and(|c| c.session == session) {
                 found.push((path.to_owned(), mode));
             }
         });
@@ -109,30 +113,33 @@ impl Shard {
 
     /// Takes the samples, and asks for the next ones. Sampling ends by itself when there are enough.
     pub fn take_samples(&mut self) -> Samples {
-        let guarded = |(path, bytes): (Box<str>, u64)| self.tree.guards(&path).map(|guards| ((path, guards), bytes));
-        let (reads, read_bytes) = self.metrics.take_read_samples().filter_map(guarded).unzip();
+        let guarded =
+            |(path, bytes): (Box<str>, u64)| self.committed.tree.guards(&path).map(|guards| ((path, guards), bytes));
+        let (reads, read_bytes) = self.counters.metrics.take_read_samples().filter_map(guarded).unzip();
         Samples {
             reads,
             read_bytes,
-            changes: std::mem::take(&mut self.stats.changes),
-            read_count: self.metrics.read_per_namespace.sample(limits::CONSOLE_SAMPLES),
-            change_count: self.metrics.write_per_namespace.sample(limits::CONSOLE_SAMPLES),
+            changes: std::mem::take(&mut self.counters.stats.changes),
+            read_count: self.counters.metrics.read_per_namespace.sample(limits::CONSOLE_SAMPLES),
+            change_count: self.counters.metrics.write_per_namespace.sample(limits::CONSOLE_SAMPLES),
         }
     }
 
     /// Opens a connection for a user who has authenticated with these identities.
     pub fn on_guest(&mut self, peer: SocketAddr, ids: &[Id], now: Now) -> ConnId {
-        let conn = self.conns.open(peer, now);
-        let c = self.conns.get_mut(conn).expect("just opened");
+        let conn = self.clients.conns.open(peer, now);
+        let c = self.clients.conns.get_mut(conn).expect("just opened");
         ids.iter().for_each(|id| c.add_id(id.clone()));
         conn
     }
 
     /// Takes the replies that a guest has got so far. `None` if its connection is gone.
     pub fn take_guest_output(&mut self, conn: ConnId) -> Option<Vec<u8>> {
-        self.conns.get_mut(conn).map(|c| std::mem::take(&mut c.output))
+        self.clients.conns.get_mut(conn).map(|c| std::mem::take(&mut c.output))
     }
+}
 
+impl ChangeHandler<'_> {
     /// Keeps a change that the tree has just absorbed.
     #[cold]
     pub(super) fn sample_change(&mut self, change: &Change) {
@@ -142,13 +149,9 @@ impl Shard {
             Change::SetData { node, .. } => ("set", node, node.mzxid()),
             _ => return,
         };
-        if let Some(guards) = self.tree.guards(node.path()) {
-            let bytes = self.metrics.write_per_namespace.sampled_value();
-            self.stats.changes.push(ChangeInfo { operation, path: node.path().into(), zxid, guards, bytes });
+        if let Some(guards) = self.committed.tree.guards(node.path()) {
+            let bytes = self.counters.metrics.write_per_namespace.sampled_value();
+            self.counters.stats.changes.push(ChangeInfo { operation, path: node.path().into(), zxid, guards, bytes });
         }
-    }
-
-    fn client_in(&self, slot: u32) -> Option<&Conn> {
-        self.conns.at(slot).filter(|c| c.phase == Phase::Live)
     }
 }

@@ -82,7 +82,7 @@ fn happen(rig: &mut Rig, conn: ConnId, event: &str) {
 
 /// The name a phase has in the grid.
 fn name(rig: &Rig, conn: ConnId) -> &'static str {
-    match rig.shard.conns.get(conn).map(|c| c.phase) {
+    match rig.shard.clients.conns.get(conn).map(|c| c.phase) {
         None => "Gone",
         Some(Phase::Accepted) => "Accepted",
         Some(Phase::Connecting { .. }) => "Connecting",

@@ -26,7 +26,7 @@ impl Shard {
             Some(Malformed::NULL_ACL) => None,
             Some(_) => Some(match Write::decode_multi(record) {
                 Ok(ops) => {
-                    ops.iter().filter_map(Write::extension).for_each(|it| self.metrics.count_extra(it));
+                    ops.iter().filter_map(Write::extension).for_each(|it| self.counters.metrics.count_extra(it));
                     Form::KeeperMulti
                 }
                 Err(_) => Form::Plain,
@@ -37,11 +37,11 @@ impl Shard {
     /// One of Keeper's writes has come alone. Errors: the client's.
     #[inline(never)]
     pub(super) fn admit_alone(&mut self, header: RequestHeader, mut record: Reader<'_>) -> Result<(), ErrorCode> {
-        if self.service == Service::ReadOnly {
+        if self.gate.service == Service::ReadOnly {
             return Err(ErrorCode::NotReadOnly);
         }
         let write = Write::decode(header.op, &mut record).map_err(|_| ErrorCode::MarshallingError)?;
-        write.extension().into_iter().for_each(|extension| self.metrics.count_extra(extension));
+        write.extension().into_iter().for_each(|extension| self.counters.metrics.count_extra(extension));
         Ok(())
     }
 }

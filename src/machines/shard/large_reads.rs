@@ -12,6 +12,9 @@ use ringkeeper_wire::codec::reply;
 use ringkeeper_wire::codec::request::Request;
 
 use super::budget::{self, Cost, ENTRY, SORTING};
+use super::clients::Clients;
+use super::committed::Committed;
+use super::handlers::ReadHandler;
 use super::lending::LENT_BYTES_MIN;
 use super::long_reply::{LongReply, Pieces};
 use super::serve::{RequestMeta, View, children, count_read, key};
@@ -40,10 +43,12 @@ impl Shard {
     /// For the simulator, whose parents have few children.
     #[doc(hidden)]
     pub fn sorting_from(mut self, children_min: usize) -> Shard {
-        self.listings.children_min = children_min;
+        self.committed.listings.children_min = children_min;
         self
     }
+}
 
+impl Committed {
     /// As [`Shard::cost`], for the reply to a getChildren.
     pub(super) fn listing_cost(&self, parent: &Node<'_>) -> Cost {
         let count = parent.num_children();
@@ -52,7 +57,9 @@ impl Shard {
             false => count as Cost * ENTRY,
         }
     }
+}
 
+impl ReadHandler<'_> {
     #[inline(never)]
     pub(super) fn serve_large(
         &mut self,
@@ -71,7 +78,7 @@ impl Shard {
             }
             _ => unreachable!("no other request is called large"),
         };
-        self.continue_later(conn, rest);
+        self.clients.continue_later(self.counters, conn, rest);
     }
 
     /// Answers, or works on the names. Returns what is left to do.
@@ -82,25 +89,28 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<Sliced> {
-        let (meta, start) = (request.meta, self.conns.get(conn)?.output.len());
+        let (meta, start) = (request.meta, self.clients.conns.get(conn)?.output.len());
         let error = match self.list_children(conn, request, now) {
             Ok(Outcome::Later(rest)) => return Some(rest),
             Ok(Outcome::Long(rest)) => return self.answer_in_pieces(conn, &meta, rest, now, out),
             Ok(Outcome::Written) => None,
             Err(error) => Some(error),
         };
-        let output = &mut self.conns.get_mut(conn)?.output;
+        let output = &mut self.clients.conns.get_mut(conn)?.output;
         if error.is_some() {
-            reply::reply(output, meta.xid, self.applied, error, |_| {});
+            reply::reply(output, meta.xid, self.committed.applied, error, |_| {});
         }
         let bytes = output.len() - start;
-        self.finish_request(conn, &meta, bytes, error, now, out);
+        self.replies().finish_request(conn, &meta, bytes, error, now, out);
         None
     }
 
     fn list_children(&mut self, conn: ConnId, request: ChildrenRequest<'_>, now: Now) -> Result<Outcome, ErrorCode> {
         let ChildrenRequest { meta, path, watch, claim } = request;
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, listings, applied, .. } = self;
+        let Clients { conns, watches, budget, allowance, shared_bodies, .. } = self.clients;
+        let Committed { tree, listings, applied, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let c = conns.get_mut(conn).expect("the caller has found it");
         let parent = View { tree, rules: &settings.auth, ids: &c.ids }.readable(&path)?;
         let mut slice = Slice::of(settings.entries_at_once);
@@ -144,7 +154,7 @@ impl Shard {
         stat.iter().for_each(|stat| body.writer().stat(stat));
         let last_piece = names.pieces().last().map_or(0, |piece| piece.bytes().as_ptr().addr());
         body.shared =
-            Some(self.shared_bodies.hold(&path, Version::Children { pzxid: parent.pzxid(), last_piece }, body.len()));
+            Some(shared_bodies.hold(&path, Version::Children { pzxid: parent.pzxid(), last_piece }, body.len()));
         Ok(Outcome::Long(body))
     }
 
@@ -157,13 +167,13 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<Sliced> {
-        let (node, mut body) = (self.tree.get(path).expect("the caller has found it"), Pieces::default());
+        let (node, mut body) = (self.committed.tree.get(path).expect("the caller has found it"), Pieces::default());
         let copied = body.value(node.znode());
         body.writer().stat(&node.stat());
         // A value that is shorter than its path is copied.
         let version =
             (copied == 0).then(|| Version::Value { mzxid: node.znode().mzxid(), aversion: node.znode().aversion() });
-        body.shared = version.map(|version| self.shared_bodies.hold(path, version, body.len()));
+        body.shared = version.map(|version| self.clients.shared_bodies.hold(path, version, body.len()));
         self.answer_in_pieces(conn, meta, body, now, out)
     }
 
@@ -175,9 +185,10 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<Sliced> {
-        let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, self.applied, None);
-        self.count_reply(conn, meta, bytes, None, now, out);
-        let read = AnsweredRead { meta: *meta, zxid: self.applied, at: now };
-        self.begin_reply(conn, LongReply { rest, events: Vec::new(), read }, out)
+        let bytes =
+            rest.write_head(&mut self.clients.conns.get_mut(conn)?.output, meta.xid, self.committed.applied, None);
+        self.replies().count_reply(conn, meta, bytes, None, now, out);
+        let read = AnsweredRead { meta: *meta, zxid: self.committed.applied, at: now };
+        self.clients.begin_reply(conn, LongReply { rest, events: Vec::new(), read }, out)
     }
 }

@@ -8,6 +8,7 @@ use std::io::IoSlice;
 
 use ringkeeper_wire::base::{ConnId, Now, limits};
 
+use super::clients::Clients;
 use super::conn::Conn;
 use super::long_reply::LongReply;
 use super::slices::Sliced;
@@ -26,19 +27,19 @@ impl Shard {
     /// The driver will ask [`Shard::is_lending`] whenever this new connection is dirty.
     #[doc(hidden)]
     pub fn allow_lending(&mut self, conn: ConnId) {
-        self.conns.get_mut(conn).into_iter().for_each(|c| c.may_lend = true);
+        self.clients.conns.get_mut(conn).into_iter().for_each(|c| c.may_lend = true);
     }
 
     #[doc(hidden)]
     #[inline]
     pub fn is_lending(&self, conn: ConnId) -> bool {
-        self.conns.get(conn).is_some_and(Conn::is_lending)
+        self.clients.conns.get(conn).is_some_and(Conn::is_lending)
     }
 
     /// The output from the offset `sent` on, and then the lent reply, as much as is sent at a time.
     #[doc(hidden)]
     pub fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
-        let Some(c) = self.conns.get(conn) else { return Vec::new() };
+        let Some(c) = self.clients.conns.get(conn) else { return Vec::new() };
         let Some(Sliced::Reply(reply)) = c.sliced.as_deref() else { return Vec::new() };
         let own = &c.output[sent..c.output.len().min(sent + limits::SEND_CHUNK_BYTES)];
         let lent = reply.rest.front(limits::SEND_CHUNK_BYTES - own.len());
@@ -48,18 +49,27 @@ impl Shard {
     /// The driver has emptied the output, and has sent `count` bytes of the lent reply. [`Shard::on_flushed`] follows.
     #[doc(hidden)]
     pub fn on_lent_sent(&mut self, conn: ConnId, count: usize, now: Now) {
-        if let Some(c) = self.conns.get_mut(conn)
+        if let Some(c) = self.clients.conns.get_mut(conn)
             && let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()
             && reply.rest.skip(count)
         {
             c.output.append(&mut reply.events);
             let (read, body) = (reply.read, reply.rest.shared.take());
             c.sliced = None;
-            self.blocked.insert(conn);
-            self.check_lent(conn, &read, body.as_ref().map(|body| &*body.path), now.mono);
+            self.clients.blocked.insert(conn);
+            self.counters.stats.slow_replies.check_lent(
+                &self.clients,
+                &self.settings,
+                conn,
+                &read,
+                body.as_ref().map(|body| &*body.path),
+                now.mono,
+            );
         }
     }
+}
 
+impl Clients {
     /// The connection is closed behind its output. A reply that has begun is part of that, unless it is too long.
     pub(super) fn copy_last_reply(&mut self, conn: ConnId, out: &mut Effects) {
         if out.close.len() >= LAST_COPIES_MAX {

@@ -7,12 +7,22 @@
 use ringkeeper_state::mail::{Lease, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId};
 
+use super::clients::Clients;
 use super::conn::{Conn, Phase};
-use super::{Close, Effects, Shard};
+use super::{Close, Effects, Settings, Shard};
 
 /// A lease that was not renewed for so long is stale. While it is fresh, a silent client's connection ends with its
 /// session, as in ZooKeeper.
 const STALE_MS: u64 = 400;
+
+#[derive(Default)]
+pub struct Liveness {
+    /// How much of this shard's reports the leader is known to have. `None`: no other server can end a session.
+    pub lease: Option<Lease>,
+    touches: Touches,
+    /// How many clients were turned away since the last tick.
+    turned_away: u64,
+}
 
 /// The sessions that were touched since the last report to the replica, and when.
 #[derive(Debug)]
@@ -96,27 +106,39 @@ impl ConnLease {
     }
 }
 
-/// Whether the connection needs [`Shard::close_if_lease_expired`] before it is served.
+/// Whether the connection needs [`Liveness::close_if_lease_expired`] before it is served.
 #[inline]
 pub fn needs_lease_check(c: &Conn, now: Instant) -> bool {
     c.lease.as_ref().is_some_and(|conn_lease| now >= conn_lease.valid_until)
 }
 
-impl Shard {
+impl Liveness {
+    /// Records a sign of life of this connection's client.
+    #[inline]
+    pub(super) fn touch(&mut self, c: &mut Conn, now: Instant) {
+        self.touches.touch(c, &self.lease, now);
+    }
+
     /// Tells the replica which sessions were touched since the last tick.
-    pub(super) fn report_touches(&mut self, now: Instant, out: &mut Effects) {
-        self.touch_paused(now);
+    pub(super) fn report_touches(
+        &mut self,
+        clients: &mut Clients,
+        settings: &Settings,
+        now: Instant,
+        out: &mut Effects,
+    ) {
+        self.touch_paused(clients, now);
         let sessions = self.touches.take();
-        out.mail.push(ToReplica::Heard { shard: self.settings.shard, sessions, through: now });
+        out.mail.push(ToReplica::Heard { shard: settings.shard, sessions, through: now });
     }
 
     /// Touches the sessions of paused connections, because the shard does not read their pings. The exception is a
     /// client that does not read its replies: its session is touched only when some of its output was sent.
-    fn touch_paused(&mut self, now: Instant) {
-        for slot in self.paused.clone() {
-            let Some(c) = self.conns.in_slot(slot) else { continue };
+    fn touch_paused(&mut self, clients: &mut Clients, now: Instant) {
+        for slot in clients.paused.clone() {
+            let Some(c) = clients.conns.in_slot(slot) else { continue };
             let is_stuck = c.waits_for_reader();
-            if c.phase != Phase::Live || (is_stuck && c.last_active.plus_ms(Self::TICK_MS) < now) {
+            if c.phase != Phase::Live || (is_stuck && c.last_active.plus_ms(Shard::TICK_MS) < now) {
                 continue;
             }
             if !is_stuck {
@@ -128,13 +150,19 @@ impl Shard {
 
     /// Closes the connection if its lease has expired. Returns whether it has.
     #[cold]
-    pub(super) fn close_if_lease_expired(&mut self, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let (Some(lease), Some(c)) = (&self.lease, self.conns.get_mut(conn)) else { return false };
+    pub(super) fn close_if_lease_expired(
+        &mut self,
+        clients: &mut Clients,
+        conn: ConnId,
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
+        let (Some(lease), Some(c)) = (&self.lease, clients.conns.get_mut(conn)) else { return false };
         let Some(conn_lease) = &mut c.lease else { return false };
         if !conn_lease.is_expired(lease, c.timeout_ms, now.mono) {
             return false;
         }
-        if let Some(left_out) = self.fault_log.allow(now.mono) {
+        if let Some(left_out) = clients.fault_log.allow(now.mono) {
             let (silent_ms, no_quorum_ms) =
                 (now.mono.millis_since(conn_lease.touches[2]), now.mono.millis_since(lease.led));
             tracing::warn!(
@@ -143,16 +171,23 @@ impl Shard {
             );
         }
         let has_output = c.has_unsent();
-        self.disconnect(Close { conn, abort: has_output }, out);
+        clients.disconnect(Close { conn, abort: has_output }, out);
         true
     }
 
     /// The leader has seen the handshake, and the session has this timeout from then on. Closes the connection and
     /// returns true if the lease has expired since.
-    pub(super) fn is_granted_late(&mut self, conn: ConnId, timeout_ms: i32, now: Now, out: &mut Effects) -> bool {
-        let Some(c) = self.conns.get_mut(conn).filter(|c| c.lease.is_some()) else { return false };
+    pub(super) fn is_granted_late(
+        &mut self,
+        clients: &mut Clients,
+        conn: ConnId,
+        timeout_ms: i32,
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
+        let Some(c) = clients.conns.get_mut(conn).filter(|c| c.lease.is_some()) else { return false };
         c.timeout_ms = timeout_ms;
-        self.close_if_lease_expired(conn, now, out)
+        self.close_if_lease_expired(clients, conn, now, out)
     }
 
     /// A lease never goes back: what was known under the last leader still holds.
@@ -161,19 +196,13 @@ impl Shard {
         self.lease = Some(Lease { reported: lease.reported.max(before.reported), led: lease.led.max(before.led) });
     }
 
-    pub(super) fn on_opened(&mut self, conn: ConnId, timeout_ms: i32) {
-        if let Some(conn_lease) = self.conns.get_mut(conn).and_then(|c| c.lease.as_mut()) {
-            conn_lease.opened_ms = timeout_ms;
-        }
-    }
-
     /// Reports the clients that were turned away. While the lease is stale, also closes connections whose lease has
     /// expired, so that silent clients move to another member.
-    pub(super) fn tick_lease(&mut self, now: Now, out: &mut Effects) {
+    pub(super) fn tick_lease(&mut self, clients: &mut Clients, settings: &Settings, now: Now, out: &mut Effects) {
         if self.turned_away > 0 {
             out.mail.push(ToReplica::TurnedAway(std::mem::take(&mut self.turned_away)));
         }
-        let shortest_ms = self.settings.session_timeout_min_ms;
+        let shortest_ms = settings.session_timeout_min_ms;
         let stale_ms = STALE_MS.min(u64::try_from(shortest_ms / 2).unwrap_or(0));
         let Some(lease) = self.lease.filter(|it| now.mono.millis_since(it.led.min(it.reported)) > stale_ms) else {
             return;
@@ -185,19 +214,27 @@ impl Shard {
             Phase::Connecting { .. } => c.lease.as_deref().is_some_and(waits_in_vain),
             Phase::Accepted | Phase::Asking(_) | Phase::Closing => false,
         };
-        let due: Vec<_> = self.conns.iter().filter(has_waited).map(|c| (c.id, c.phase == Phase::Live)).collect();
+        let due: Vec<_> = clients.conns.iter().filter(has_waited).map(|c| (c.id, c.phase == Phase::Live)).collect();
         for (conn, is_live) in due {
             if is_live {
-                self.close_if_lease_expired(conn, now, out);
+                self.close_if_lease_expired(clients, conn, now, out);
             } else {
-                self.turn_away(conn, out);
+                self.turn_away(clients, conn, out);
             }
         }
     }
 
     /// This client has to try another member. It is not its fault, so the log has one line for all of them.
-    pub(super) fn turn_away(&mut self, conn: ConnId, out: &mut Effects) {
+    pub(super) fn turn_away(&mut self, clients: &mut Clients, conn: ConnId, out: &mut Effects) {
         self.turned_away += 1;
-        self.close(conn, out);
+        clients.close(conn, out);
+    }
+}
+
+impl Clients {
+    pub(super) fn on_opened(&mut self, conn: ConnId, timeout_ms: i32) {
+        if let Some(conn_lease) = self.conns.get_mut(conn).and_then(|c| c.lease.as_mut()) {
+            conn_lease.opened_ms = timeout_ms;
+        }
     }
 }

@@ -50,7 +50,7 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> usize {
-        let Some(c) = self.conns.get(conn) else { return 0 };
+        let Some(c) = self.clients.conns.get(conn) else { return 0 };
         let knows_flags = c.extras.flags_read() != FlagsRead::Never;
         if knows_flags && bytes.len() < HEAD_BYTES && bytes[0] < 0x80 {
             return 0;
@@ -59,14 +59,14 @@ impl Shard {
         let head =
             head_of(bytes).filter(|(header, _)| (knows_flags || is_read(header)) && self.settings.admits(&c.ids));
         let Some((header, length)) = head else {
-            self.close_for_fault(conn, fault.0, now, out);
+            self.clients.close_for_fault(conn, fault.0, now, out);
             return 0;
         };
         let refusal = if is_read(&header) {
-            (length > self.read_bytes_max()).then(|| self.on_read_refused(conn, length, now))
+            (length > self.reads().read_bytes_max()).then(|| self.reads().on_read_refused(conn, length, now))
         } else {
-            self.metrics.count(Counter::LargeRequestsRejected);
-            if let Some(left_out) = self.fault_log.allow(now.mono) {
+            self.counters.metrics.count(Counter::LargeRequestsRejected);
+            if let Some(left_out) = self.clients.fault_log.allow(now.mono) {
                 tracing::warn!(
                     code = "RK4006", peer = %c.peer, session = %c.session, bytes = length, left_out,
                     "a client's request is refused: it is longer than jute.maxbuffer"
@@ -87,7 +87,7 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<usize> {
-        let request = self.conns.get_mut(conn)?.extras.used().oversized.take_if(|it| it.is_arriving())?;
+        let request = self.clients.conns.get_mut(conn)?.extras.used().oversized.take_if(|it| it.is_arriving())?;
         let used = self.receive_oversized(conn, request, bytes, now, out);
         self.on_taken(conn, (used, bytes.len()), None, out);
         Some(used)
@@ -104,30 +104,34 @@ impl Shard {
         let used = bytes.len().min(request.missing_bytes);
         let length = request.record.len() + used;
         request.missing_bytes -= used;
-        self.budget.charge(budget::bytes(used));
+        self.clients.budget.charge(budget::bytes(used));
         match request.refusal {
             Some(_) => {}
-            None if self.make_room_for_read(conn, length, now, out) => request.record.extend_from_slice(&bytes[..used]),
-            None => (request.record, request.refusal) = (Vec::new(), Some(self.on_read_refused(conn, length, now))),
+            None if self.reads().make_room_for_read(conn, length, now, out) => {
+                request.record.extend_from_slice(&bytes[..used])
+            }
+            None => {
+                (request.record, request.refusal) = (Vec::new(), Some(self.reads().on_read_refused(conn, length, now)))
+            }
         }
         let Oversized { header, refusal, missing_bytes, .. } = request;
-        let Some(c) = self.conns.get_mut(conn) else { return used };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return used };
         // The client's pings wait behind this request.
-        self.touches.touch(c, &self.lease, now.mono);
+        self.liveness.touch(c, now.mono);
         c.extras.used().oversized = (missing_bytes > 0 || refusal.is_none()).then_some(request);
         if missing_bytes > 0 {
             return used;
         }
         c.stats.received += 1;
-        self.stats.received += 1;
+        self.counters.stats.received += 1;
         match refusal {
-            Some(error) => self.refuse(conn, header.xid, error, out),
+            Some(error) => self.replies().refuse(conn, header.xid, error, out),
             None => {
                 let payload = [header.xid.0, header.op].map(i32::to_be_bytes);
                 self.enqueue_local(conn, Some(OpCode::MultiRead), payload.as_flattened(), now);
             }
         }
-        self.defer(conn);
+        self.clients.defer(&mut self.counters, conn);
         used
     }
 }

@@ -11,10 +11,13 @@ use ringkeeper_wire::codec::extension::{Details, ListForm, Page};
 use ringkeeper_wire::codec::jute::STAT_BYTES;
 use ringkeeper_wire::codec::{Writer, reply};
 
+use super::Effects;
 use super::budget::{Cost, ENTRY, SORTING};
+use super::clients::Clients;
+use super::committed::Committed;
+use super::handlers::ReadHandler;
 use super::serve::{RequestMeta, View};
 use super::slices::Sliced;
-use super::{Effects, Shard};
 
 /// A reply's header, the parent's stat, and the counts of the lists, generously.
 const FIXED_BYTES: usize = 128;
@@ -77,12 +80,12 @@ impl PendingPage {
     }
 }
 
-impl Shard {
+impl ReadHandler<'_> {
     pub(super) fn serve_page(&mut self, conn: ConnId, meta: RequestMeta, page: Page<'_>, now: Now, out: &mut Effects) {
         let (path, after) = (Cow::Owned(page.path.into_owned()), Cow::Owned(page.after.into_owned()));
         let page = Page { path, after, limit: page.limit, details: page.details };
         let rest = self.page_slice(conn, PendingPage { meta, page, claim: Claim::Evict }, now, out);
-        self.continue_later(conn, rest.map(Sliced::Page));
+        self.clients.continue_later(self.counters, conn, rest.map(Sliced::Page));
     }
 
     /// Answers, or works on the names and returns the request.
@@ -94,7 +97,10 @@ impl Shard {
         out: &mut Effects,
     ) -> Option<PendingPage> {
         let PendingPage { meta, page, claim } = pending;
-        let Shard { conns, tree, settings, budget, listings, metrics, applied, .. } = self;
+        let Clients { conns, budget, .. } = self.clients;
+        let Committed { tree, listings, applied, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let c = conns.get_mut(conn)?;
         let (view, start) = (View { tree, rules: &settings.auth, ids: &c.ids }, c.output.len());
         let parent = if page.limit > 0 { view.readable(&page.path) } else { Err(ErrorCode::BadArguments) };
@@ -121,7 +127,7 @@ impl Shard {
             Ok(())
         });
         let bytes = c.output.len() - start;
-        self.finish_request(conn, &meta, bytes, outcome.err(), now, out);
+        self.replies().finish_request(conn, &meta, bytes, outcome.err(), now, out);
         None
     }
 }

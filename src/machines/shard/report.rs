@@ -5,13 +5,15 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::ShardId;
 use ringkeeper_wire::codec::opcode::OpCode;
 
+use super::clients::{Clients, expires_ms};
+use super::committed::Committed;
 use super::conn::{Conn, Phase};
-use super::{Shard, WatchList, expires_ms};
+use super::{Settings, Shard, WatchList};
 
 impl Shard {
     /// The znodes as far as they are committed.
     pub fn tree(&self) -> &Tree {
-        &self.tree
+        &self.committed.tree
     }
 
     /// Collects the numbers for a survey of this kind. The reset kinds clear their counters first.
@@ -21,7 +23,7 @@ impl Shard {
             while self.list_watches(&mut list) {}
             list.fill(&mut report);
             // The server's own surveys spare themselves this work.
-            report.watched_paths = self.watches.data_paths().map(Box::from).collect();
+            report.watched_paths = self.clients.watches.data_paths().map(Box::from).collect();
             report.watched_paths.sort_unstable();
             report.watches.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
         }
@@ -33,43 +35,51 @@ impl Shard {
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
-                self.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
+                self.clients.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
             }
             SurveyKind::ResetServer => {
-                self.stats = Default::default();
-                self.metrics.reset();
+                self.counters.stats = Default::default();
+                self.counters.metrics.reset();
             }
             _ => {}
         }
         let mut report = ShardReport {
-            latency_ms: self.stats.latency_ms,
-            packets_received: self.stats.received,
-            packets_sent: self.stats.sent,
-            response_sizes: self.stats.response_sizes,
-            connection_count: self.conns.live() as u64,
-            outstanding_count: self.outstanding.requests as u64,
-            connection_drop_probability: self.bucket.drop_probability(),
-            auth_failed: self.stats.auth_failed,
-            watch_count: self.watches.watch_count() as u64,
-            client_memory_bytes: (self.client_memory() + self.listings.memory()) as u64,
-            client_turn_nanos_max: self.budget.turn_cost_max(),
-            tree: (self.settings.shard == ShardId(0)).then(|| self.tree_report(kind)),
-            metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.metrics.clone())),
+            latency_ms: self.counters.stats.latency_ms,
+            packets_received: self.counters.stats.received,
+            packets_sent: self.counters.stats.sent,
+            response_sizes: self.counters.stats.response_sizes,
+            connection_count: self.clients.conns.live() as u64,
+            outstanding_count: self.clients.outstanding.requests as u64,
+            connection_drop_probability: self.gate.bucket.drop_probability(),
+            auth_failed: self.counters.stats.auth_failed,
+            watch_count: self.clients.watches.watch_count() as u64,
+            client_memory_bytes: (self.clients.memory() + self.committed.listings.memory()) as u64,
+            client_turn_nanos_max: self.clients.budget.turn_cost_max(),
+            tree: (self.settings.shard == ShardId(0)).then(|| self.committed.tree_report(kind)),
+            metrics: (kind == SurveyKind::Metrics).then(|| Box::new(self.counters.metrics.clone())),
             ..ShardReport::default()
         };
         if kind == SurveyKind::Metrics {
-            report.tls_handshakes = self.conns.iter().filter(|c| c.tls.in_handshake).count() as u64;
+            report.tls_handshakes = self.clients.conns.iter().filter(|c| c.tls.in_handshake).count() as u64;
         }
         let is_listed = |c: &&Conn| match kind {
             SurveyKind::Connections { secure } => c.tls.on_secure_port == secure,
             _ => true,
         };
         if matches!(kind, SurveyKind::Connections { .. } | SurveyKind::AllConnections | SurveyKind::Dump) {
-            report.connections = self.conns.iter().filter(is_listed).map(|c| self.conn_report(c)).collect();
+            report.connections = self
+                .clients
+                .conns
+                .iter()
+                .filter(is_listed)
+                .map(|c| self.clients.conn_report(&self.settings, c))
+                .collect();
         }
         report
     }
+}
 
+impl Committed {
     fn tree_report(&self, kind: SurveyKind) -> TreeReport {
         let mut report = TreeReport {
             znode_count: self.tree.znode_count() as u64,
@@ -101,8 +111,10 @@ impl Shard {
         }
         report
     }
+}
 
-    pub(super) fn conn_report(&self, c: &Conn) -> ConnReport {
+impl Clients {
+    pub(super) fn conn_report(&self, settings: &Settings, c: &Conn) -> ConnReport {
         const READ: u8 = 1;
         const WRITE: u8 = 4;
         ConnReport {
@@ -121,7 +133,7 @@ impl Shard {
             last_response_ms: c.stats.last_response_ms,
             last_latency_ms: c.last_latency_ms.into(),
             latency_ms: c.stats.latency_ms,
-            expires_ms: expires_ms(c, self.settings.sessionless_timeout_ms),
+            expires_ms: expires_ms(c, settings.sessionless_timeout_ms),
         }
     }
 }

@@ -8,6 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::Request;
 use ringkeeper_wire::codec::{Reader, reply};
 
+use super::handlers::LoginHandler;
 use super::{Effects, Shard, mark_dirty};
 
 /// The SASL settings of a shard.
@@ -27,14 +28,14 @@ pub enum Authenticator {
     Kerberos(Principals),
 }
 
-impl Shard {
+impl LoginHandler<'_> {
     /// Without a login file a token is answered with a null one, and nobody gains an id (parity A-33).
     pub(super) fn on_sasl(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
         let Ok(Request::Sasl { token: Some(token) }) = Request::decode(OpCode::Sasl, reader) else {
-            return self.close_for_fault(conn, "undecodable sasl packet", now, out);
+            return self.clients.close_for_fault(conn, "undecodable sasl packet", now, out);
         };
         let Some(login) = &self.settings.login else { return self.answer_sasl(conn, xid, None, None, out) };
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         match &login.judge {
             Authenticator::DigestMd5 { users, nonces } => {
                 let exchange = [u32::from(self.settings.shard.0), conn.generation, conn.slot];
@@ -53,43 +54,9 @@ impl Shard {
             Authenticator::Kerberos(_) => {
                 c.sasl = Progress::Challenged;
                 c.is_stalled = true;
-                self.pending_logins.insert(conn, xid);
+                self.clients.pending_logins.insert(conn, xid);
                 out.logins.push((conn, TicketOrder::Judge { token: token.into() }));
             }
-        }
-    }
-
-    /// The Kerberos library has checked a client's token, and its next requests may be taken.
-    pub fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut Effects) {
-        let Some(xid) = self.pending_logins.remove(&conn) else { return };
-        let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_stalled) else { return };
-        let Some(Login { judge: Authenticator::Kerberos(principals), .. }) = &self.settings.login else { return };
-        c.is_stalled = false;
-        match news {
-            Ok(Ticket { token, client: None }) => self.accept_token(conn, xid, token.as_deref(), None, now, out),
-            Ok(Ticket { token, client: Some((principal, wanted)) }) => {
-                c.sasl = Progress::Over;
-                match principals.name(&principal, &wanted) {
-                    Some(name) => self.accept_token(conn, xid, token.as_deref(), Some(&name), now, out),
-                    None => self.reject_token(conn, xid, "it wants to act as somebody else", now, out),
-                }
-            }
-            Err(reason) => {
-                c.sasl = Progress::Over;
-                self.reject_token(conn, xid, &reason, now, out);
-            }
-        }
-        self.budget.begin_visit();
-        self.resume_input(conn, now, out);
-        self.end_visit(conn);
-    }
-
-    /// Tells the driver to drop the Kerberos context of an unfinished login.
-    pub(super) fn forget_login(&mut self, conn: ConnId, out: &mut Effects) {
-        let is_under_way = self.conns.get(conn).is_some_and(|c| c.sasl == Progress::Challenged);
-        if is_under_way && matches!(self.settings.login, Some(Login { judge: Authenticator::Kerberos(_), .. })) {
-            self.pending_logins.remove(&conn);
-            out.logins.push((conn, TicketOrder::Forget));
         }
     }
 
@@ -103,23 +70,23 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let ids = user.map(|user| auth::sasl_ids(&self.settings.auth, user)).unwrap_or_default();
-        if self.allowance.permits_identities(c, &ids) {
+        if self.clients.allowance.permits_identities(c, &ids) {
             ids.into_iter().for_each(|id| c.add_id(id));
             return self.answer_sasl(conn, xid, None, token, out);
         }
-        self.metrics.meet(Limit::Identities);
+        self.counters.metrics.meet(Limit::Identities);
         let reason = "more or longer identities than one connection may have (ringkeeper.maxClientIdentities)";
         self.reject_token(conn, xid, reason, now, out);
     }
 
     fn reject_token(&mut self, conn: ConnId, xid: Xid, reason: &str, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get(conn) else { return };
+        let Some(c) = self.clients.conns.get(conn) else { return };
         let is_required = self.settings.enforced_schemes.iter().any(|scheme| scheme == "sasl");
         let keeps_failed = self.settings.login.as_ref().is_some_and(|login| login.keeps_failed);
         if keeps_failed && !is_required {
-            if let Some(left_out) = self.fault_log.allow(now.mono) {
+            if let Some(left_out) = self.clients.fault_log.allow(now.mono) {
                 let (peer, session) = (c.peer, c.session);
                 tracing::warn!(code = "RK4004", %peer, %session, reason, left_out, "a client cannot log in, and stays without rights");
             }
@@ -127,7 +94,7 @@ impl Shard {
         }
         let error = if is_required { ErrorCode::SessionClosedRequireAuth } else { ErrorCode::AuthFailed };
         self.answer_sasl(conn, xid, Some(error), None, out);
-        self.close_for_fault(conn, reason, now, out);
+        self.clients.close_for_fault(conn, reason, now, out);
     }
 
     /// The reply has a body even if it carries an error (parity A-32).
@@ -139,7 +106,7 @@ impl Shard {
         token: Option<&[u8]>,
         out: &mut Effects,
     ) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         reply::framed(c.output_behind_reply(), |w| {
             w.i32(xid.0);
             w.i64(Zxid::ZERO.0);
@@ -147,7 +114,36 @@ impl Shard {
             w.buffer(token);
         });
         c.stats.sent += 1;
-        self.stats.sent += 1;
+        self.counters.stats.sent += 1;
         mark_dirty(c, out);
+    }
+}
+
+impl Shard {
+    /// The Kerberos library has checked a client's token, and its next requests may be taken.
+    pub fn on_login(&mut self, conn: ConnId, news: TicketNews, now: Now, out: &mut Effects) {
+        let Some(xid) = self.clients.pending_logins.remove(&conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.is_stalled) else { return };
+        let Some(Login { judge: Authenticator::Kerberos(principals), .. }) = &self.settings.login else { return };
+        c.is_stalled = false;
+        match news {
+            Ok(Ticket { token, client: None }) => {
+                self.logins().accept_token(conn, xid, token.as_deref(), None, now, out)
+            }
+            Ok(Ticket { token, client: Some((principal, wanted)) }) => {
+                c.sasl = Progress::Over;
+                match principals.name(&principal, &wanted) {
+                    Some(name) => self.logins().accept_token(conn, xid, token.as_deref(), Some(&name), now, out),
+                    None => self.logins().reject_token(conn, xid, "it wants to act as somebody else", now, out),
+                }
+            }
+            Err(reason) => {
+                c.sasl = Progress::Over;
+                self.logins().reject_token(conn, xid, &reason, now, out);
+            }
+        }
+        self.clients.budget.begin_visit();
+        self.resume_input(conn, now, out);
+        self.clients.end_visit(conn);
     }
 }

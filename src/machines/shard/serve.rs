@@ -2,23 +2,25 @@
 //!
 //! A read borrows from the frame, the tree and the connection's output. It allocates nothing, unless it sets a watch.
 
-use ringkeeper_state::mail::metrics::{Advanced, Counter, Metrics};
+use ringkeeper_state::mail::metrics::{Advanced, Metrics};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::tree::{AclId, Node, Seen, Tree, acl};
 use ringkeeper_state::watch::Mode;
-use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, limits, path};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Id, Instant, Now, Perms, Xid, Zxid, path};
 use ringkeeper_wire::codec::extension::Extension;
-use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer, reply};
 
 use super::budget::{self, Cost, ENTRY};
-use super::conn::Replies;
+use super::clients::Clients;
+use super::committed::Committed;
+use super::handlers::ReadHandler;
 use super::lending::LENT_BYTES_MIN;
+use super::queue::Pending;
 use super::slices::{ListReply, PartialReply, Sliced};
 use super::watches::PendingWatches;
-use super::{Effects, Shard, mark_dirty};
+use super::{Effects, mark_dirty};
 
 /// A `Stat` on the wire, as read_per_namespace counts it (parity ME-61).
 const STAT_BYTES: usize = 68;
@@ -29,47 +31,6 @@ pub(super) struct RequestMeta {
     pub xid: Xid,
     pub op: OpCode,
     pub arrived: Instant,
-}
-
-/// Replies that are counted together: their requests have one operation and came at one time. Sizes are without the
-/// length word, as in ZooKeeper.
-#[derive(Clone, Copy)]
-pub(super) struct Answered {
-    last: RequestMeta,
-    pub count: u64,
-    have_failed: bool,
-    bytes: usize,
-    smallest: usize,
-    largest: usize,
-    last_bytes: usize,
-}
-
-impl Answered {
-    #[inline]
-    pub fn none(last: RequestMeta) -> Answered {
-        Answered { last, count: 0, have_failed: false, bytes: 0, smallest: usize::MAX, largest: 0, last_bytes: 0 }
-    }
-
-    /// `bytes` is the size of the reply's frame.
-    #[inline]
-    fn one(meta: &RequestMeta, bytes: usize, error: Option<ErrorCode>) -> Answered {
-        let mut answered = Answered { have_failed: error.is_some(), ..Answered::none(*meta) };
-        answered.add(meta.xid, bytes.saturating_sub(LENGTH_BYTES));
-        answered
-    }
-
-    #[inline]
-    fn is_like(&self, other: &Answered) -> bool {
-        (self.last.op, self.last.arrived, self.have_failed) == (other.last.op, other.last.arrived, other.have_failed)
-    }
-
-    #[inline]
-    pub fn add(&mut self, xid: Xid, bytes: usize) {
-        (self.last.xid, self.last_bytes) = (xid, bytes);
-        (self.smallest, self.largest) = (self.smallest.min(bytes), self.largest.max(bytes));
-        self.count += 1;
-        self.bytes += bytes;
-    }
 }
 
 /// The result of a request.
@@ -84,7 +45,7 @@ enum Served {
     ConnGone,
 }
 
-impl Shard {
+impl ReadHandler<'_> {
     /// Answers the request that is next for this connection. `record` is the part behind the header.
     pub(super) fn serve(
         &mut self,
@@ -99,10 +60,10 @@ impl Shard {
             if let Some(extension) = Extension::from_i32(header.op) {
                 return self.serve_extension(conn, (extension, header, arrived), record, now, out);
             }
-            let Some(c) = self.conns.get_mut(conn) else { return };
+            let Some(c) = self.clients.conns.get_mut(conn) else { return };
             reply::reply(&mut c.output, header.xid, Zxid::NONE, Some(ErrorCode::Unimplemented), |_| {});
             mark_dirty(c, out);
-            return self.close_for_fault(conn, "unsupported operation", now, out);
+            return self.clients.close_for_fault(conn, "unsupported operation", now, out);
         };
         let meta = RequestMeta { xid: header.xid, op, arrived };
         match op {
@@ -114,11 +75,11 @@ impl Shard {
         match self.answer(conn, meta, request) {
             Served::Now { bytes, error: Some(ErrorCode::NoNode) }
                 if self.serve_announced(conn, (meta, request), bytes, now, out) => {}
-            Served::Now { bytes, error } => self.finish_request(conn, meta, bytes, error, now, out),
+            Served::Now { bytes, error } => self.replies().finish_request(conn, meta, bytes, error, now, out),
             Served::InSlices => {
                 self.serve_slice(conn, now, out);
-                if self.conns.get(conn).is_some_and(|c| c.sliced.is_some()) {
-                    self.defer(conn);
+                if self.clients.conns.get(conn).is_some_and(|c| c.sliced.is_some()) {
+                    self.clients.defer(self.counters, conn);
                 }
             }
             Served::Large => request.iter().for_each(|request| self.serve_large(conn, meta, request, now, out)),
@@ -127,17 +88,20 @@ impl Shard {
     }
 
     fn serve_ping(&mut self, conn: ConnId, meta: &RequestMeta, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let start = c.output.len();
-        reply::reply(&mut c.output, Xid::PING, self.applied, None, |_| {});
+        reply::reply(&mut c.output, Xid::PING, self.committed.applied, None, |_| {});
         let bytes = c.output.len() - start;
-        self.finish_request(conn, meta, bytes, None, now, out);
+        self.replies().finish_request(conn, meta, bytes, None, now, out);
     }
 
     /// Writes the reply, or begins to.
     fn answer(&mut self, conn: ConnId, meta: &RequestMeta, request: &Result<Request<'_>, Malformed>) -> Served {
-        let zxid = self.applied;
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, listings, .. } = self;
+        let zxid = self.committed.applied;
+        let Clients { conns, watches, budget, allowance, .. } = self.clients;
+        let Committed { tree, listings, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let Some(c) = conns.get_mut(conn) else { return Served::ConnGone };
         if let Ok(Request::SetWatches(lists)) = request {
             c.sliced = Some(Box::new(Sliced::Watches(PendingWatches::new(*meta, lists))));
@@ -275,114 +239,6 @@ impl Shard {
         }
         Served::Now { bytes: c.output.len() - start, error: outcome.err() }
     }
-
-    /// Updates the metrics after a request was answered. `bytes` is the size of the reply.
-    #[inline(always)]
-    pub(super) fn finish_request(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        self.budget.charge(budget::bytes(bytes.saturating_sub(LENGTH_BYTES)));
-        self.count_reply(conn, meta, bytes, error, now, out);
-    }
-
-    /// As [`Shard::finish_request`], for a reply whose bytes are charged slice by slice.
-    #[inline(always)]
-    pub(super) fn count_reply(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        self.finish(conn, &Answered::one(meta, bytes, error), now, out);
-    }
-
-    /// Updates the metrics after some requests were answered, at least one.
-    #[inline(always)]
-    pub(super) fn finish(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
-        self.count_for_shard(answered, now);
-        self.count_for_conn(conn, answered, now, out);
-    }
-
-    /// As [`Shard::finish_request`], for an answer of the replica. The shard's own metrics get the answers of a batch
-    /// in runs, the last with [`Shard::count_replicated`].
-    #[inline(always)]
-    pub(super) fn finish_replicated(
-        &mut self,
-        conn: ConnId,
-        meta: &RequestMeta,
-        bytes: usize,
-        error: Option<ErrorCode>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let answered = Answered::one(meta, bytes, error);
-        self.budget.charge(budget::bytes(answered.bytes));
-        match &mut self.replicated {
-            Some(run) if run.is_like(&answered) => run.add(meta.xid, answered.bytes),
-            _ => {
-                self.count_replicated(now);
-                self.replicated = Some(answered);
-            }
-        }
-        self.count_for_conn(conn, &answered, now, out);
-    }
-
-    #[inline(never)]
-    pub(super) fn count_replicated(&mut self, now: Now) {
-        let Some(run) = self.replicated.take() else { return };
-        let waited_ms = now.mono.millis_since(run.last.arrived);
-        self.metrics.sample_many(Advanced::LocalWriteCommittedTimeMs, waited_ms, run.count);
-        self.metrics.sample_many(Advanced::WriteCommitprocTimeMs, waited_ms, run.count);
-        self.count_for_shard(&run, now);
-    }
-
-    #[inline(always)]
-    fn count_for_shard(&mut self, answered: &Answered, now: Now) {
-        let Answered { last: RequestMeta { op, arrived, .. }, count, .. } = *answered;
-        let latency_ms = now.mono.millis_since(arrived);
-        self.stats.sent += count;
-        self.stats.latency_ms.add_many(latency_ms, count);
-        self.stats.response_sizes.add_many(answered.smallest, answered.largest, answered.last_bytes);
-        self.metrics.count_by(Counter::ResponseBytes, answered.bytes as u64);
-        let latency =
-            if op.goes_to_replica() && op != OpCode::Sync { Advanced::Updatelatency } else { Advanced::Readlatency };
-        self.metrics.sample_many(latency, latency_ms, count);
-        if !answered.have_failed {
-            count_op(&mut self.metrics, op, count);
-        }
-    }
-
-    #[inline(always)]
-    fn count_for_conn(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
-        let Answered { last: RequestMeta { xid, op, arrived }, count, .. } = *answered;
-        let latency_ms = now.mono.millis_since(arrived);
-        c.replies = c.replies.max(Replies::Local);
-        let stats = &mut c.stats;
-        stats.sent += count;
-        stats.bytes = stats.bytes.wrapping_add(answered.bytes as u64);
-        stats.last_op = Some(op);
-        if xid.0 >= 0 {
-            stats.last_cxid = xid.0;
-        }
-        stats.last_zxid = self.applied.0;
-        stats.last_response_ms = now.mono.millis();
-        c.last_latency_ms = latency_ms as u32;
-        stats.latency_ms.add_many(latency_ms, count);
-        mark_dirty(c, out);
-        if c.output.len() > limits::CONN_OUTPUT_MAX_BYTES {
-            self.abort_for_fault(conn, "client does not read its replies", now, out);
-        }
-    }
 }
 
 /// The znodes that a read may see.
@@ -456,35 +312,45 @@ fn is_for_clients(op: OpCode) -> bool {
     !matches!(op, OpCode::Check | OpCode::DeleteContainer | OpCode::CreateSession | OpCode::Error)
 }
 
-/// Counts operations in the metrics op_count_* (parity ME-57, ME-70).
-#[inline(always)]
-pub(super) fn count_op(metrics: &mut Metrics, op: OpCode, count: u64) {
-    metrics.count_by(Counter::OpCountTotal, count);
-    let counter = match op {
-        OpCode::AddWatch => Counter::OpCountAddWatch,
-        OpCode::Check => Counter::OpCountCheck,
-        OpCode::CheckWatches => Counter::OpCountCheckWatches,
-        OpCode::CloseSession => Counter::OpCountCloseSession,
-        OpCode::Create | OpCode::Create2 | OpCode::CreateTtl | OpCode::CreateContainer => Counter::OpCountCreate,
-        OpCode::CreateSession => Counter::OpCountCreateSession,
-        OpCode::Delete | OpCode::DeleteContainer => Counter::OpCountDelete,
-        OpCode::Exists => Counter::OpCountExists,
-        OpCode::GetAcl => Counter::OpCountGetAcl,
-        OpCode::GetAllChildrenNumber => Counter::OpCountGetAllChildrenNumber,
-        OpCode::GetChildren | OpCode::GetChildren2 => Counter::OpCountGetChildren,
-        OpCode::GetData => Counter::OpCountGetData,
-        OpCode::GetEphemerals => Counter::OpCountGetEphemerals,
-        OpCode::Multi => Counter::OpCountMulti,
-        OpCode::MultiRead => Counter::OpCountMultiRead,
-        OpCode::Ping => Counter::OpCountPing,
-        OpCode::Reconfig => Counter::OpCountReconfig,
-        OpCode::RemoveWatches => Counter::OpCountRemoveWatches,
-        OpCode::SetAcl => Counter::OpCountSetAcl,
-        OpCode::SetData => Counter::OpCountSetData,
-        OpCode::SetWatches | OpCode::SetWatches2 => Counter::OpCountSetWatches,
-        OpCode::Sync => Counter::OpCountSync,
-        OpCode::WhoAmI => Counter::OpCountWhoAmI,
-        OpCode::Error | OpCode::Auth | OpCode::Sasl => return,
-    };
-    metrics.count_by(counter, count);
+impl ReadHandler<'_> {
+    /// Serves the first requests in a connection's queue. Stops at one that waits for the replica, when the visit's
+    /// budget is used up, or when the client has to read first.
+    pub fn serve_queue(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+        while let Some(c) = self.clients.conns.get(conn) {
+            if c.has_nothing_to_serve() {
+                return;
+            }
+            if c.waits_for_reader() {
+                self.clients.blocked.insert(conn);
+                return;
+            }
+            if self.clients.budget.is_visit_over() || c.turns_to_skip > 0 {
+                return self.clients.defer(self.counters, conn);
+            }
+            if !self.serve_queued_burst(conn, now, out) {
+                self.serve_front(conn, now, out);
+            }
+        }
+    }
+
+    /// Serves the first request in a connection's queue. The connection must have something to serve.
+    pub fn serve_front(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        if c.sliced.is_some() {
+            return self.serve_slice(conn, now, out);
+        }
+        let Some(pending) = c.queue.pop() else { return };
+        self.clients.outstanding.remove(pending.bytes());
+        match pending {
+            Pending::Local { payload, arrived, .. } => {
+                self.clients.budget.charge(budget::REQUEST);
+                self.counters.metrics.sample(Advanced::ReadCommitprocTimeMs, now.mono.millis_since(arrived));
+                let mut record = Reader::with_limit(&payload, self.settings.field_bytes_max);
+                let header = RequestHeader::decode(&mut record).expect("decoded when it arrived");
+                self.serve(conn, header, record, arrived, now, out);
+            }
+            Pending::Refused { xid, error } => self.replies().answer_error(conn, xid, error, out),
+            Pending::Submitted(_) => unreachable!("it would be up to date"),
+        }
+    }
 }

@@ -9,6 +9,9 @@ use ringkeeper_wire::base::{ConnId, Now, Stat, Zxid, limits};
 use ringkeeper_wire::codec::{Writer, reply};
 
 use super::budget::{self, Cost, ENTRY};
+use super::clients::Clients;
+use super::counters::Counters;
+use super::handlers::ReadHandler;
 use super::large_reads::ChildrenRequest;
 use super::long_reply::LongReply;
 use super::pages::PendingPage;
@@ -16,7 +19,7 @@ use super::serve::{RequestMeta, count_read};
 use super::slow::AnsweredRead;
 use super::watches::PendingWatches;
 use super::wider_reads::PendingRead;
-use super::{Effects, Shard, mark_dirty};
+use super::{Effects, mark_dirty};
 
 /// A slice of a list ends at this length, which is checked after so many names.
 const SLICE_BYTES: usize = 1 << 20;
@@ -91,26 +94,78 @@ impl Sliced {
 
 const COUNT_END: usize = reply::HEAD_BYTES + 4;
 
-impl Shard {
+impl ReadHandler<'_> {
     /// Serves the next slice of the request that this connection waits for; sends the reply behind the last one.
     pub(super) fn serve_slice(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
-        let Some(sliced) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()) else { return };
+        let Some(sliced) = self.clients.conns.get_mut(conn).and_then(|c| c.sliced.take()) else { return };
         let rest = match *sliced {
             Sliced::Children(request) => self.children_slice(conn, request, now, out),
             Sliced::List(list) => self.list_slice(conn, list, now, out),
             Sliced::Watches(watches) => self.watch_slice(conn, watches, now, out).map(Sliced::Watches),
             Sliced::Page(page) => self.page_slice(conn, page, now, out).map(Sliced::Page),
             Sliced::Read(read) => self.read_slice(conn, *read, now, out),
-            Sliced::Reply(reply) => self.reply_slice(conn, reply, out),
+            Sliced::Reply(reply) => self.clients.reply_slice(conn, reply, out),
         };
-        self.keep_sliced(conn, rest);
+        self.clients.keep_sliced(conn, rest);
     }
 
+    /// Returns what is left to do.
+    fn list_slice(&mut self, conn: ConnId, mut list: ListReply, now: Now, out: &mut Effects) -> Option<Sliced> {
+        let c = self.clients.conns.get_mut(conn)?;
+        let ListReply { listing, prefix, written, .. } = &mut list;
+        let PartialReply { reply, count, name_bytes, .. } = written;
+        if reply.is_empty() {
+            reply.resize(COUNT_END, 0);
+        }
+        let (mut seen, mut has_more, start) = (0, true, reply.len());
+        while has_more && seen < self.settings.entries_at_once && reply.len() - start < SLICE_BYTES {
+            has_more = listing.next(NAMES_AT_ONCE.min(self.settings.entries_at_once - seen), |name| {
+                seen += 1;
+                if name.starts_with(&**prefix) {
+                    *count += 1;
+                    *name_bytes += name.len();
+                    Writer(reply).string(name);
+                }
+            });
+        }
+        self.clients.budget.charge((seen as Cost * ENTRY).max(budget::bytes(reply.len() - start)));
+        if has_more {
+            return Some(Sliced::List(list));
+        }
+        let ListReply { meta, zxid, stat, parent, written, .. } = list;
+        let PartialReply { mut reply, count, name_bytes, events } = written;
+        reply[reply::HEAD_BYTES..COUNT_END].copy_from_slice(&count.to_be_bytes());
+        if let Some(stat) = stat {
+            Writer(&mut reply).stat(&stat);
+        }
+        reply::end(&mut reply, 0, meta.xid, zxid, Ok(()));
+        let bytes = reply.len();
+        if let Some(parent) = parent {
+            count_read(&mut self.counters.metrics, parent.as_bytes(), name_bytes);
+        }
+        // In one piece it would look like the output of a client that never reads.
+        if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
+            self.replies().count_reply(conn, &meta, bytes, None, now, out);
+            let read = AnsweredRead { meta, zxid, at: now };
+            return self.clients.begin_reply(conn, LongReply { rest: reply.into(), events, read }, out);
+        }
+        if c.output.is_empty() {
+            c.output = reply;
+        } else {
+            c.output.extend_from_slice(&reply);
+        }
+        c.output.extend_from_slice(&events);
+        self.replies().finish_request(conn, &meta, bytes, None, now, out);
+        None
+    }
+}
+
+impl Clients {
     /// `rest`: what the first slice of a request has left.
-    pub(super) fn continue_later(&mut self, conn: ConnId, rest: Option<Sliced>) {
+    pub(super) fn continue_later(&mut self, counters: &mut Counters, conn: ConnId, rest: Option<Sliced>) {
         if rest.is_some() {
             self.keep_sliced(conn, rest);
-            self.defer(conn);
+            self.defer(counters, conn);
         }
     }
 
@@ -128,55 +183,5 @@ impl Shard {
         self.budget.charge(budget::bytes(c.output.len() - before));
         mark_dirty(c, out);
         rest.map(Sliced::Reply)
-    }
-
-    /// Returns what is left to do.
-    fn list_slice(&mut self, conn: ConnId, mut list: ListReply, now: Now, out: &mut Effects) -> Option<Sliced> {
-        let c = self.conns.get_mut(conn)?;
-        let ListReply { listing, prefix, written, .. } = &mut list;
-        let PartialReply { reply, count, name_bytes, .. } = written;
-        if reply.is_empty() {
-            reply.resize(COUNT_END, 0);
-        }
-        let (mut seen, mut has_more, start) = (0, true, reply.len());
-        while has_more && seen < self.settings.entries_at_once && reply.len() - start < SLICE_BYTES {
-            has_more = listing.next(NAMES_AT_ONCE.min(self.settings.entries_at_once - seen), |name| {
-                seen += 1;
-                if name.starts_with(&**prefix) {
-                    *count += 1;
-                    *name_bytes += name.len();
-                    Writer(reply).string(name);
-                }
-            });
-        }
-        self.budget.charge((seen as Cost * ENTRY).max(budget::bytes(reply.len() - start)));
-        if has_more {
-            return Some(Sliced::List(list));
-        }
-        let ListReply { meta, zxid, stat, parent, written, .. } = list;
-        let PartialReply { mut reply, count, name_bytes, events } = written;
-        reply[reply::HEAD_BYTES..COUNT_END].copy_from_slice(&count.to_be_bytes());
-        if let Some(stat) = stat {
-            Writer(&mut reply).stat(&stat);
-        }
-        reply::end(&mut reply, 0, meta.xid, zxid, Ok(()));
-        let bytes = reply.len();
-        if let Some(parent) = parent {
-            count_read(&mut self.metrics, parent.as_bytes(), name_bytes);
-        }
-        // In one piece it would look like the output of a client that never reads.
-        if bytes > limits::CONN_OUTPUT_MAX_BYTES / 2 {
-            self.count_reply(conn, &meta, bytes, None, now, out);
-            let read = AnsweredRead { meta, zxid, at: now };
-            return self.begin_reply(conn, LongReply { rest: reply.into(), events, read }, out);
-        }
-        if c.output.is_empty() {
-            c.output = reply;
-        } else {
-            c.output.extend_from_slice(&reply);
-        }
-        c.output.extend_from_slice(&events);
-        self.finish_request(conn, &meta, bytes, None, now, out);
-        None
     }
 }

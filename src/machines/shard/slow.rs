@@ -12,9 +12,10 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, Zxid, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::first_path;
 
+use super::clients::Clients;
 use super::conn::Phase;
 use super::serve::RequestMeta;
-use super::{Effects, Shard};
+use super::{Effects, Settings};
 
 /// A reply behind so much output may have to wait for its client.
 pub(super) const BACKLOG_BYTES: usize = 256 << 10;
@@ -43,11 +44,19 @@ pub(super) struct AnsweredRead {
     pub at: Now,
 }
 
-impl Shard {
+impl SlowReplies {
     /// A lent reply is sent. The client's writes have lain unread meanwhile, so only the read can show that wait.
-    pub(super) fn check_lent(&mut self, conn: ConnId, read: &AnsweredRead, path: Option<&str>, now: Instant) {
-        let has_waited = now.millis_since(read.at.mono) >= self.settings.slow_ms.max(1);
-        let Some(c) = self.conns.get(conn).filter(|_| has_waited) else { return };
+    pub(super) fn check_lent(
+        &mut self,
+        clients: &Clients,
+        settings: &Settings,
+        conn: ConnId,
+        read: &AnsweredRead,
+        path: Option<&str>,
+        now: Instant,
+    ) {
+        let has_waited = now.millis_since(read.at.mono) >= settings.slow_ms.max(1);
+        let Some(c) = clients.conns.get(conn).filter(|_| has_waited) else { return };
         let late = SlowRequestFacts {
             op: read.meta.op,
             path: path.map(|path| shortened(path.as_bytes())),
@@ -60,18 +69,25 @@ impl Shard {
             answered: read.at.mono,
             sent: now,
         };
-        self.stats.slow_replies.keep(late, self.settings.slow_ms);
+        self.keep(late, settings.slow_ms);
     }
 
     /// Begins to track the answer in `entry`, which has just been written to the connection's output.
     #[cold]
-    pub(super) fn track_reply(&mut self, conn: ConnId, meta: &RequestMeta, entry: &Entry, now: Now) {
+    pub(super) fn track_reply(
+        &mut self,
+        clients: &mut Clients,
+        settings: &Settings,
+        conn: ConnId,
+        meta: &RequestMeta,
+        entry: &Entry,
+        now: Now,
+    ) {
         let Some(Answer { kind: AnswerKind::Reply { error, body, .. }, .. }) = &entry.answer else { return };
-        let Some(c) = self.conns.get(conn) else { return };
-        let slow_replies = &mut self.stats.slow_replies;
-        let is_late = now.mono.millis_since(meta.arrived) >= self.settings.slow_ms;
+        let Some(c) = clients.conns.get(conn) else { return };
+        let is_late = now.mono.millis_since(meta.arrived) >= settings.slow_ms;
         // Of the replies that only wait for their client, one at a time is enough to show that.
-        let is_wanted = is_late || self.settings.slow_ms != u64::MAX && !slow_replies.unsent.contains_key(&conn);
+        let is_wanted = is_late || settings.slow_ms != u64::MAX && !self.unsent.contains_key(&conn);
         if !is_wanted {
             return;
         }
@@ -87,22 +103,21 @@ impl Shard {
             answered: now.mono,
             sent: now.mono,
         };
-        if slow_replies.unsent_count >= limits::SLOW_REQUESTS {
-            return slow_replies.keep(late, self.settings.slow_ms);
+        if self.unsent_count >= limits::SLOW_REQUESTS {
+            return self.keep(late, settings.slow_ms);
         }
-        let unsent = slow_replies.unsent.entry(conn).or_default();
+        let unsent = self.unsent.entry(conn).or_default();
         unsent.output_bytes = c.output.len();
         unsent.replies.push((c.output.len(), late));
-        slow_replies.unsent_count += 1;
-        self.blocked.insert(conn);
+        self.unsent_count += 1;
+        clients.blocked.insert(conn);
     }
 
     /// Checks which of a connection's tracked replies have been sent.
     #[cold]
-    pub(super) fn check_unsent(&mut self, conn: ConnId, now: Instant) {
-        let slow_replies = &mut self.stats.slow_replies;
-        let Some(mut unsent) = slow_replies.unsent.remove(&conn) else { return };
-        let output = self.conns.get(conn).map(|c| c.output.len());
+    pub(super) fn check_unsent(&mut self, clients: &mut Clients, settings: &Settings, conn: ConnId, now: Instant) {
+        let Some(mut unsent) = self.unsent.remove(&conn) else { return };
+        let output = clients.conns.get(conn).map(|c| c.output.len());
         let left = unsent.output_bytes.saturating_sub(output.unwrap_or(0));
         unsent.output_bytes = output.unwrap_or(0);
         for (ahead, late) in &mut unsent.replies {
@@ -111,23 +126,23 @@ impl Shard {
             late.sent = if output.is_some() { now } else { late.sent };
         }
         for (_, late) in unsent.replies.extract_if(.., |(ahead, _)| *ahead == 0) {
-            slow_replies.unsent_count -= 1;
-            slow_replies.keep(late, self.settings.slow_ms);
+            self.unsent_count -= 1;
+            self.keep(late, settings.slow_ms);
         }
         if !unsent.replies.is_empty() {
-            slow_replies.unsent.insert(conn, unsent);
-            if self.conns.get(conn).is_some_and(|c| c.phase == Phase::Live) {
-                self.blocked.insert(conn);
+            self.unsent.insert(conn, unsent);
+            if clients.conns.get(conn).is_some_and(|c| c.phase == Phase::Live) {
+                clients.blocked.insert(conn);
             }
         }
     }
 
-    pub(super) fn report_slow(&mut self, now: Instant, out: &mut Effects) {
-        for conn in self.stats.slow_replies.unsent.keys().copied().collect::<Vec<_>>() {
-            self.check_unsent(conn, now);
+    pub(super) fn report_slow(&mut self, clients: &mut Clients, settings: &Settings, now: Instant, out: &mut Effects) {
+        for conn in self.unsent.keys().copied().collect::<Vec<_>>() {
+            self.check_unsent(clients, settings, conn, now);
         }
-        if !self.stats.slow_replies.slow.is_empty() {
-            out.mail.push(ToReplica::Slow(std::mem::take(&mut self.stats.slow_replies.slow)));
+        if !self.slow.is_empty() {
+            out.mail.push(ToReplica::Slow(std::mem::take(&mut self.slow)));
         }
     }
 }

@@ -26,31 +26,31 @@ pub enum SecureNews<'a> {
 
 impl Shard {
     pub fn on_secure(&mut self, conn: ConnId, news: SecureNews<'_>, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         match news {
             SecureNews::Arrived => c.tls = Tls { on_secure_port: true, in_handshake: true },
             SecureNews::Greeted => c.tls.in_handshake = true,
             SecureNews::Open { client } => {
                 c.tls.in_handshake = false;
                 let ids = client.map(|name| auth::x509_ids(&self.settings.auth, name)).unwrap_or_default();
-                if self.allowance.permits_identities(c, &ids) {
+                if self.clients.allowance.permits_identities(c, &ids) {
                     ids.into_iter().for_each(|id| c.add_id(id));
                 } else {
-                    self.metrics.meet(Limit::Identities);
-                    self.close_for_fault(conn, "the name in its certificate is too long", now, out);
+                    self.counters.metrics.meet(Limit::Identities);
+                    self.clients.close_for_fault(conn, "the name in its certificate is too long", now, out);
                 }
             }
             SecureNews::Weighs(change) => {
                 c.add_tls_bytes(change);
-                self.conns.recount(conn);
-                self.enforce_memory_limit(now, out);
+                self.clients.conns.recount(conn);
+                self.reads().enforce_memory_limit(now, out);
             }
             SecureNews::Failed(reason) => {
-                self.stats.auth_failed += 1;
+                self.counters.stats.auth_failed += 1;
                 if c.tls.in_handshake {
-                    self.metrics.count(Counter::UnsuccessfulHandshake);
+                    self.counters.metrics.count(Counter::UnsuccessfulHandshake);
                 }
-                self.close_for_fault(conn, reason, now, out);
+                self.clients.close_for_fault(conn, reason, now, out);
             }
         }
     }

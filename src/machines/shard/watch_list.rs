@@ -104,9 +104,9 @@ impl Shard {
     #[doc(hidden)]
     pub fn list_watches(&self, list: &mut WatchList) -> bool {
         let Some(from) = list.next else { return list.move_to_lists() };
-        let room = self.allowance.memory_bytes.saturating_sub(self.client_memory());
-        let next = self.watches.scan_data(from, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
-            if let Some(c) = self.conns.at(watcher).filter(|c| c.phase == Phase::Live && !list.is_given_up) {
+        let room = self.clients.allowance.memory_bytes.saturating_sub(self.clients.memory());
+        let next = self.clients.watches.scan_data(from, limits::WATCHES_AT_ONCE as u32, |watcher, path| {
+            if let Some(c) = self.clients.conns.at(watcher).filter(|c| c.phase == Phase::Live && !list.is_given_up) {
                 list.add(c.id, c.session, path);
                 if list.memory() > room {
                     list.give_up();

@@ -12,15 +12,18 @@ use ringkeeper_wire::codec::reply::EventKind;
 use ringkeeper_wire::codec::request::{Request, RequestHeader};
 use ringkeeper_wire::codec::{Malformed, Reader};
 
+use super::Effects;
 use super::announced::{Announcements, FlagsRead};
 use super::budget::{Cost, ENTRY};
+use super::clients::Clients;
+use super::committed::Committed;
 use super::conn::Conn;
+use super::handlers::{ChangeHandler, ReadHandler};
 use super::long_reply::{LongReply, PIECE_BYTES, Pieces};
 use super::reading::{Progress, Reading, Stage, error_of};
 use super::serve::{RequestMeta, View};
 use super::slices::Sliced;
 use super::slow::AnsweredRead;
-use super::{Effects, Shard};
 
 /// A read whose reply is not whole yet.
 #[derive(Debug)]
@@ -50,7 +53,7 @@ enum Source<'a> {
     Kept,
 }
 
-impl Shard {
+impl ReadHandler<'_> {
     /// Answers a multiRead.
     #[inline(never)]
     pub(super) fn serve_multi_read(
@@ -62,7 +65,7 @@ impl Shard {
         out: &mut Effects,
     ) {
         let mut read = self.new_read(meta, Stage::Checking);
-        let oversized = self.conns.get_mut(conn).and_then(|c| c.extras.take_oversized());
+        let oversized = self.clients.conns.get_mut(conn).and_then(|c| c.extras.take_oversized());
         let source = if oversized.is_some() { Source::Kept } else { Source::Record(record.rest()) };
         read.record = oversized.map(|request| request.record).unwrap_or_default();
         self.begin_read(conn, read, source, now, out);
@@ -78,7 +81,7 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) {
-        self.metrics.count_extra(extension);
+        self.counters.metrics.count_extra(extension);
         let meta = RequestMeta { xid: header.xid, op: OpCode::GetChildren2, arrived };
         match Read::decode(extension.code(), &mut record.clone()).map_err(error_of) {
             Ok(Read::Page(page)) => self.serve_page(conn, meta, page, now, out),
@@ -126,10 +129,10 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> bool {
-        let Some(read) = &request.as_ref().ok().and_then(Shard::as_announced) else { return false };
-        self.conns.get_mut(conn).into_iter().for_each(|c| c.output.truncate(c.output.len() - bytes));
+        let Some(read) = &request.as_ref().ok().and_then(Self::as_announced) else { return false };
+        self.clients.conns.get_mut(conn).into_iter().for_each(|c| c.output.truncate(c.output.len() - bytes));
         if matches!(read, Read::GetData { path, .. } if path == announced::FEATURE_FLAGS)
-            && let Some(c) = self.conns.get_mut(conn)
+            && let Some(c) = self.clients.conns.get_mut(conn)
         {
             let is_first = matches!(c.stats.last_op, None | Some(OpCode::CreateSession | OpCode::Ping));
             c.extras.used().flags_read =
@@ -141,12 +144,12 @@ impl Shard {
 
     fn new_read(&self, meta: &RequestMeta, stage: Stage) -> PendingRead {
         let (point, progress) = (ReadPoint::default(), Progress::new(stage));
-        PendingRead { meta: *meta, zxid: self.applied, record: Vec::new(), point, retired: None, progress }
+        PendingRead { meta: *meta, zxid: self.committed.applied, record: Vec::new(), point, retired: None, progress }
     }
 
     fn begin_read(&mut self, conn: ConnId, read: PendingRead, source: Source<'_>, now: Now, out: &mut Effects) {
         let rest = self.advance_read(conn, read, source, now, out);
-        self.continue_later(conn, rest);
+        self.clients.continue_later(self.counters, conn, rest);
     }
 
     pub(super) fn read_slice(
@@ -168,8 +171,11 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<Sliced> {
-        let announcements = self.announcements();
-        let Shard { conns, tree, watches, settings, metrics, budget, allowance, retired_trees, listings, .. } = self;
+        let announcements = self.committed.announcements(self.settings);
+        let Clients { conns, watches, budget, allowance, .. } = self.clients;
+        let Committed { tree, retired_trees, listings, .. } = self.committed;
+        let settings = self.settings;
+        let metrics = &mut self.counters.metrics;
         let tree = read.retired.map_or(&*tree, |at| &retired_trees[at]);
         let c = conns.get(conn)?;
         let flags_read = c.extras.flags_read();
@@ -209,7 +215,7 @@ impl Shard {
                 if let Source::Record(record) = source {
                     read.record = record.to_vec();
                 }
-                self.pending_reads.insert(conn);
+                self.clients.pending_reads.insert(conn);
                 return Some(Sliced::Read(Box::new(read)));
             }
         };
@@ -224,18 +230,18 @@ impl Shard {
         now: Now,
         out: &mut Effects,
     ) -> Option<Sliced> {
-        self.pending_reads.remove(&conn);
+        self.clients.pending_reads.remove(&conn);
         let PendingRead { meta, zxid, progress, .. } = read;
         let rest = if outcome.is_ok() { progress.reply } else { Pieces::default() };
-        let bytes = rest.write_head(&mut self.conns.get_mut(conn)?.output, meta.xid, zxid, outcome.err());
-        self.count_reply(conn, &meta, bytes, outcome.err(), now, out);
+        let bytes = rest.write_head(&mut self.clients.conns.get_mut(conn)?.output, meta.xid, zxid, outcome.err());
+        self.replies().count_reply(conn, &meta, bytes, outcome.err(), now, out);
         let read = AnsweredRead { meta, zxid, at: now };
-        self.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes(), read }, out)
+        self.clients.begin_reply(conn, LongReply { rest, events: progress.events.into_bytes(), read }, out)
     }
 }
 
 // The memory of reads.
-impl Shard {
+impl ReadHandler<'_> {
     /// The most that one read may take, with its request.
     pub(super) fn read_bytes_max(&self) -> usize {
         self.settings.allowance.memory_bytes.min(limits::READ_BYTES_MAX)
@@ -246,8 +252,8 @@ impl Shard {
     pub(super) fn make_room_for_read(&mut self, conn: ConnId, bytes: usize, now: Now, out: &mut Effects) -> bool {
         // The output's buffer may grow to twice what it is filled to.
         let needed = bytes + 3 * bytes.min(limits::CONN_OUTPUT_PAUSE_BYTES);
-        self.conns.recount(conn);
-        while !self.allowance.has_room(&self.settings, self.client_memory(), needed) {
+        self.clients.conns.recount(conn);
+        while !self.clients.allowance.has_room(self.settings, self.clients.memory(), needed) {
             if !self.drop_largest_read(bytes, now, out) {
                 return false;
             }
@@ -266,17 +272,17 @@ impl Shard {
             }
         };
         let Some(conn) =
-            self.conns.iter().filter(gives_way).max_by_key(|c| c.memory() + c.shared_memory()).map(|c| c.id)
+            self.clients.conns.iter().filter(gives_way).max_by_key(|c| c.memory() + c.shared_memory()).map(|c| c.id)
         else {
             return false;
         };
-        if let Some(Sliced::Read(read)) = self.conns.get_mut(conn).and_then(|c| c.sliced.take()).map(|it| *it) {
+        if let Some(Sliced::Read(read)) = self.clients.conns.get_mut(conn).and_then(|c| c.sliced.take()).map(|it| *it) {
             let error = self.on_read_refused(conn, read.memory(), now);
             self.answer_read(conn, *read, Err(error), now, out);
-            self.conns.recount(conn);
+            self.clients.conns.recount(conn);
         } else {
-            self.metrics.meet(Limit::ClientMemory);
-            self.abort_for_fault(
+            self.counters.metrics.meet(Limit::ClientMemory);
+            self.clients.abort_for_fault(
                 conn,
                 "it stands still, and its memory is needed (ringkeeper.clientMemoryMb)",
                 now,
@@ -288,11 +294,11 @@ impl Shard {
 
     /// Logs the refusal of a read that needs at least `bytes`. Returns the error for the client.
     pub(super) fn on_read_refused(&mut self, conn: ConnId, bytes: usize, now: Now) -> ErrorCode {
-        self.metrics.meet(Limit::MultiRead);
-        let (bytes_max, Some(c)) = (self.read_bytes_max(), self.conns.get(conn)) else {
+        self.counters.metrics.meet(Limit::MultiRead);
+        let (bytes_max, Some(c)) = (self.read_bytes_max(), self.clients.conns.get(conn)) else {
             return ErrorCode::MarshallingError;
         };
-        if let Some(left_out) = self.fault_log.allow(now.mono) {
+        if let Some(left_out) = self.clients.fault_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK4008", peer = %c.peer, session = %c.session, bytes, bytes_max, left_out,
                 "a multiRead or a list is refused for its size: raise ringkeeper.clientMemoryMb, or see \
@@ -306,16 +312,16 @@ impl Shard {
 }
 
 // Changes that come while reads are pending.
-impl Shard {
-    /// As [`Shard::apply_change`].
+impl ChangeHandler<'_> {
+    /// As [`ChangeHandler::apply_change`].
     #[cold]
     #[inline(never)]
     pub(super) fn apply_change_beside_reads(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
-        for conn in &self.pending_reads {
-            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut())
+        for conn in &self.clients.pending_reads {
+            if let Some(Sliced::Read(read)) = self.clients.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut())
                 && read.retired.is_none()
             {
-                read.point.before_change(&self.tree, change);
+                read.point.before_change(&self.committed.tree, change);
             }
         }
         self.apply_change(change, zxid, now, out);
@@ -325,32 +331,34 @@ impl Shard {
             Change::SetData { node, .. } => (EventKind::NodeDataChanged, node),
             _ => return,
         };
-        let parent = path::parent(node.path()).and_then(|parent| self.tree.get(parent));
-        let lists = [node, parent.map_or(node, |it| it.znode())].map(|it| self.tree.acl_list(it.acl_id()));
-        for conn in &self.pending_reads {
-            if let Some(c) = self.conns.get_mut(*conn)
+        let parent = path::parent(node.path()).and_then(|parent| self.committed.tree.get(parent));
+        let lists = [node, parent.map_or(node, |it| it.znode())].map(|it| self.committed.tree.acl_list(it.acl_id()));
+        for conn in &self.clients.pending_reads {
+            if let Some(c) = self.clients.conns.get_mut(*conn)
                 && let Some(Sliced::Read(read)) = c.sliced.as_deref_mut()
             {
                 let may_read = lists.map(|list| acl::permits(list, &c.ids, Perms::READ, &self.settings.auth));
                 read.progress.events.on_changed(kind, node.path(), zxid, may_read);
-                self.conns.recount(*conn);
+                self.clients.conns.recount(*conn);
             }
         }
     }
+}
 
+impl Committed {
     /// Goes on with an equal tree. Pending reads know the slots of the old one, and finish there.
-    pub(super) fn swap_tree(&mut self, tree: Tree) {
+    pub(super) fn swap_tree(&mut self, clients: &mut Clients, tree: Tree) {
         self.listings.on_tree_replaced(true);
         self.retired_trees.push(std::mem::replace(&mut self.tree, tree));
-        for conn in &self.pending_reads {
-            if let Some(Sliced::Read(read)) = self.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {
+        for conn in &clients.pending_reads {
+            if let Some(Sliced::Read(read)) = clients.conns.get_mut(*conn).and_then(|c| c.sliced.as_deref_mut()) {
                 read.retired.get_or_insert(self.retired_trees.len() - 1);
             }
         }
     }
 
-    pub(super) fn drop_retired_trees(&mut self) {
-        let mut sliced = self.pending_reads.iter().filter_map(|conn| self.conns.get(*conn)?.sliced.as_deref());
+    pub(super) fn drop_retired_trees(&mut self, clients: &Clients) {
+        let mut sliced = clients.pending_reads.iter().filter_map(|conn| clients.conns.get(*conn)?.sliced.as_deref());
         if !sliced.any(|it| matches!(it, Sliced::Read(read) if read.retired.is_some())) {
             self.retired_trees.clear();
         }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_wire::base::{ConnId, Now, limits};
 
+use super::handlers::WordHandler;
 use super::{Effects, Shard, mark_dirty};
 
 /// A reply up to this size is never queued.
@@ -58,21 +59,21 @@ impl WordReplies {
     }
 }
 
-impl Shard {
+impl WordHandler<'_> {
     /// Sends `text` to these connections, and closes them.
     pub(super) fn reply_to_words(&mut self, callers: &[ConnId], text: String, now: Now, out: &mut Effects) {
-        self.stats.sent += callers.len() as u64;
+        self.counters.stats.sent += callers.len() as u64;
         let text = Arc::new(text);
         if text.len() <= SMALL_REPLY_BYTES {
             return callers.iter().for_each(|conn| self.send_piece(*conn, &text, 0, now, out));
         }
-        self.word_requests.replies.drop_unwanted();
-        while self.word_requests.replies.bytes_beside_longest() + text.len() > self.word_reply_bytes_max() {
+        self.clients.word_requests.replies.drop_unwanted();
+        while self.clients.word_requests.replies.bytes_beside_longest() + text.len() > self.word_reply_bytes_max() {
             if !self.drop_longest_word_reply(now, out) {
                 break;
             }
         }
-        let replies = &mut self.word_requests.replies;
+        let replies = &mut self.clients.word_requests.replies;
         let queue = if text.len() <= limits::ANSWER_PIECE_BYTES { &mut replies.short } else { &mut replies.long };
         queue.extend(callers.iter().map(|conn| (*conn, text.clone())));
         replies.texts.push(text);
@@ -81,70 +82,65 @@ impl Shard {
 
     /// The memory limit for all texts but the longest, and separately for all readers.
     fn word_reply_bytes_max(&self) -> usize {
-        self.allowance.memory_bytes / 8
+        self.clients.allowance.memory_bytes / 8
     }
 
     fn begin_word_replies(&mut self, now: Now, out: &mut Effects) {
         let readers_max =
             (self.word_reply_bytes_max() / (SOCKET_BYTES + limits::ANSWER_PIECE_BYTES)).clamp(1, READERS_MAX);
-        while self.word_requests.replies.begun_bytes < limits::TURN_SENT_BYTES {
-            let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.word_requests.replies;
+        while self.clients.word_requests.replies.begun_bytes < limits::TURN_SENT_BYTES {
+            let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.clients.word_requests.replies;
             let Some((conn, text)) = short.pop().or_else(|| long.pop_if(|_| readers.len() < readers_max)) else {
                 break;
             };
             *begun_bytes += text.len().min(limits::ANSWER_PIECE_BYTES);
             self.send_piece(conn, &text, 0, now, out);
         }
-        self.word_requests.replies.drop_unwanted();
-        self.word_requests.recount();
+        self.clients.word_requests.replies.drop_unwanted();
+        self.clients.word_requests.recount();
     }
 
     /// Gives a caller its next piece, now that its output has been sent.
     pub(super) fn send_next_piece(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
-        if let Some((text, given)) = self.word_requests.replies.readers.remove(&conn) {
+        if let Some((text, given)) = self.clients.word_requests.replies.readers.remove(&conn) {
             self.send_piece(conn, &text, given, now, out);
         }
     }
 
     fn send_piece(&mut self, conn: ConnId, text: &Text, from: usize, now: Now, out: &mut Effects) {
-        let Some(c) = self.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let to = text.len().min(from + limits::ANSWER_PIECE_BYTES);
         c.output.extend_from_slice(&text.as_bytes()[from..to]);
         c.last_active = now.mono;
         mark_dirty(c, out);
         if to == text.len() {
-            return self.close(conn, out);
+            return self.clients.close(conn, out);
         }
-        self.conns.recount(conn);
-        self.word_requests.replies.readers.insert(conn, (text.clone(), to));
-    }
-
-    /// Whether more of an answer follows this connection's output. The kernel should not take much of it either.
-    #[doc(hidden)]
-    pub fn reads_long_answer(&self, conn: ConnId) -> bool {
-        self.word_requests.replies.readers.contains_key(&conn)
+        self.clients.conns.recount(conn);
+        self.clients.word_requests.replies.readers.insert(conn, (text.clone(), to));
     }
 
     /// Resets callers that do not read, and gives their places to others.
     pub(super) fn tick_word_replies(&mut self, now: Now, out: &mut Effects) {
-        let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.word_requests.replies;
+        let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.clients.word_requests.replies;
         *begun_bytes = 0;
         for queue in [short, &mut *long] {
-            queue.retain(|(conn, _)| self.conns.get(*conn).is_some());
+            queue.retain(|(conn, _)| self.clients.conns.get(*conn).is_some());
         }
         let timeout_ms = if long.is_empty() { limits::LINGER_MS } else { CONTENDED_TIMEOUT_MS };
-        let is_stuck =
-            |conn: &ConnId| self.conns.get(*conn).is_some_and(|c| now.mono.millis_since(c.last_active) >= timeout_ms);
+        let is_stuck = |conn: &ConnId| {
+            self.clients.conns.get(*conn).is_some_and(|c| now.mono.millis_since(c.last_active) >= timeout_ms)
+        };
         let stuck: Vec<ConnId> = readers.keys().copied().filter(is_stuck).collect();
         for conn in stuck {
-            self.abort_for_fault(conn, "it does not read the answer to its four-letter word", now, out);
+            self.clients.abort_for_fault(conn, "it does not read the answer to its four-letter word", now, out);
         }
         self.begin_word_replies(now, out);
     }
 
     /// Resets all callers that wait for the longest text or read it. False if there is no text.
     pub(super) fn drop_longest_word_reply(&mut self, now: Now, out: &mut Effects) -> bool {
-        let WordReplies { texts, short, long, readers, .. } = &mut self.word_requests.replies;
+        let WordReplies { texts, short, long, readers, .. } = &mut self.clients.word_requests.replies;
         let Some(longest) = (0..texts.len()).rev().max_by_key(|at| texts[*at].len()) else { return false };
         let text = texts.remove(longest);
         let is_its = |other: &Text| Arc::ptr_eq(other, &text);
@@ -158,14 +154,22 @@ impl Shard {
 
     pub(super) fn reset_callers(&mut self, callers: &[ConnId], now: Now, out: &mut Effects) {
         for conn in callers {
-            self.metrics.meet(Limit::ClientMemory);
-            self.abort_for_fault(
+            self.counters.metrics.meet(Limit::ClientMemory);
+            self.clients.abort_for_fault(
                 *conn,
                 "the answer to its word takes too much memory (ringkeeper.clientMemoryMb)",
                 now,
                 out,
             );
         }
-        self.word_requests.recount();
+        self.clients.word_requests.recount();
+    }
+}
+
+impl Shard {
+    /// Whether more of an answer follows this connection's output. The kernel should not take much of it either.
+    #[doc(hidden)]
+    pub fn reads_long_answer(&self, conn: ConnId) -> bool {
+        self.clients.word_requests.replies.readers.contains_key(&conn)
     }
 }

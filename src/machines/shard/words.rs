@@ -12,10 +12,11 @@ use ringkeeper_state::mail::{Report, ShardReport, SurveyKind, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, Throttle, limits};
 
 use super::conn::Phase;
+use super::handlers::WordHandler;
 use super::watch_list::{PATH_BYTES, WatchList};
 use super::word_replies::WordReplies;
-use super::{Effects, Shard};
-use crate::admin::{self, WatchText, Word};
+use super::{Effects, Shard, mark_dirty};
+use crate::admin::{self, KeeperWord, WatchText, Word};
 
 /// A line takes about a microsecond to make, so a flood of callers gets a tenth of a core.
 const LINES_PER_COOLDOWN_MS: u64 = 100;
@@ -122,25 +123,25 @@ fn lines(report: &Report) -> u64 {
     report.shards.iter().map(|shard| shard.watch_pairs + (shard.connections.len() + ephemerals(shard)) as u64).sum()
 }
 
-impl Shard {
+impl WordHandler<'_> {
     pub(super) fn ask_for_survey(&mut self, conn: ConnId, kind: SurveyKind, now: Now, out: &mut Effects) {
-        let word_requests = &mut self.word_requests;
+        let word_requests = &mut self.clients.word_requests;
         if kind.needs_shards()
             && (word_requests.is_cooling_down(kind, now) || word_requests.rate_limit.allow(now.mono).is_none())
         {
-            self.metrics.meet(Limit::Surveys);
+            self.counters.metrics.meet(Limit::Surveys);
             return word_requests.waiting.push((conn, kind));
         }
         word_requests.cool_down(kind, LIST_MS_MAX, now);
-        out.mail.push(ToReplica::Survey { origin: self.origin(conn), kind });
+        out.mail.push(ToReplica::Survey { origin: self.clients.origin(conn), kind });
     }
 
     /// Starts one survey for each question, for all connections that wait with it.
     pub(super) fn ask_for_waiting_surveys(&mut self, now: Now, out: &mut Effects) {
-        let (shard, word_requests) = (self.settings.shard, &mut self.word_requests);
+        let (shard, word_requests) = (self.settings.shard, &mut self.clients.word_requests);
         let mut asked: Vec<(ConnId, SurveyKind, Vec<ConnId>)> = Vec::new();
         let waiting = std::mem::take(&mut word_requests.waiting);
-        for (conn, kind) in waiting.into_iter().filter(|(conn, _)| self.conns.get(*conn).is_some()) {
+        for (conn, kind) in waiting.into_iter().filter(|(conn, _)| self.clients.conns.get(*conn).is_some()) {
             match asked.iter_mut().find(|(_, other, _)| *other == kind) {
                 Some((_, _, others)) => others.push(conn),
                 None if word_requests.is_cooling_down(kind, now) => word_requests.waiting.push((conn, kind)),
@@ -154,11 +155,60 @@ impl Shard {
         word_requests.coalesced.append(&mut asked);
     }
 
+    /// Takes the report for a connection, and for all that asked the same. Each word is rendered once.
+    pub(super) fn on_report(
+        &mut self,
+        conn: ConnId,
+        kind: SurveyKind,
+        report: Arc<Report>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let mut askers = vec![conn];
+        let coalesced = &mut self.clients.word_requests.coalesced;
+        if let Some(at) = coalesced.iter().position(|(first, of, _)| (*first, *of) == (conn, kind)) {
+            askers.append(&mut coalesced.swap_remove(at).2);
+        }
+        self.clients.word_requests.cool_down_after(kind, &report, now);
+        let mut words: Vec<(Word, Vec<ConnId>)> = Vec::new();
+        for conn in askers {
+            let Some(Phase::Asking(word)) = self.clients.conns.get(conn).map(|c| c.phase) else { continue };
+            match words.iter_mut().find(|(other, _)| *other == word) {
+                Some((_, callers)) => callers.push(conn),
+                None => words.push((word, vec![conn])),
+            }
+        }
+        for (word, callers) in words {
+            match WatchText::begin(word, &report).filter(|_| lines(&report) > limits::WATCHES_AT_ONCE as u64) {
+                Some(text) => self.clients.word_requests.rendering.push_back(RenderJob {
+                    kind,
+                    report: report.clone(),
+                    text,
+                    callers,
+                }),
+                None => self.reply_to_words(&callers, admin::render(word, &report), now, out),
+            }
+        }
+        self.clients.word_requests.discard(report);
+    }
+
+    /// Frees memory by resetting some callers of words. False if they take none.
+    pub(super) fn drop_word_request(&mut self, now: Now, out: &mut Effects) -> bool {
+        let Some(RenderJob { report, callers, .. }) = self.clients.word_requests.rendering.pop_front() else {
+            return self.drop_longest_word_reply(now, out);
+        };
+        self.clients.word_requests.discard(report);
+        self.reset_callers(&callers, now, out);
+        true
+    }
+}
+
+impl Shard {
     /// The replica wants this shard's part in a survey.
     pub(super) fn on_survey(&mut self, ticket: u64, kind: SurveyKind, out: &mut Effects) {
         match WatchList::of(kind) {
             Some(list) => {
-                self.word_requests.parts.push_back((ticket, kind, list));
+                self.clients.word_requests.parts.push_back((ticket, kind, list));
                 self.copy_slice(out);
             }
             None => self.send_part(ticket, kind, None, out),
@@ -172,45 +222,11 @@ impl Shard {
     }
 
     fn copy_slice(&mut self, out: &mut Effects) {
-        let Some((ticket, kind, mut list)) = self.word_requests.parts.pop_front() else { return };
+        let Some((ticket, kind, mut list)) = self.clients.word_requests.parts.pop_front() else { return };
         match self.list_watches(&mut list) {
-            true => self.word_requests.parts.push_front((ticket, kind, list)),
+            true => self.clients.word_requests.parts.push_front((ticket, kind, list)),
             false => self.send_part(ticket, kind, Some(list), out),
         }
-    }
-
-    /// Takes the report for a connection, and for all that asked the same. Each word is rendered once.
-    pub(super) fn on_report(
-        &mut self,
-        conn: ConnId,
-        kind: SurveyKind,
-        report: Arc<Report>,
-        now: Now,
-        out: &mut Effects,
-    ) {
-        let mut askers = vec![conn];
-        let coalesced = &mut self.word_requests.coalesced;
-        if let Some(at) = coalesced.iter().position(|(first, of, _)| (*first, *of) == (conn, kind)) {
-            askers.append(&mut coalesced.swap_remove(at).2);
-        }
-        self.word_requests.cool_down_after(kind, &report, now);
-        let mut words: Vec<(Word, Vec<ConnId>)> = Vec::new();
-        for conn in askers {
-            let Some(Phase::Asking(word)) = self.conns.get(conn).map(|c| c.phase) else { continue };
-            match words.iter_mut().find(|(other, _)| *other == word) {
-                Some((_, callers)) => callers.push(conn),
-                None => words.push((word, vec![conn])),
-            }
-        }
-        for (word, callers) in words {
-            match WatchText::begin(word, &report).filter(|_| lines(&report) > limits::WATCHES_AT_ONCE as u64) {
-                Some(text) => {
-                    self.word_requests.rendering.push_back(RenderJob { kind, report: report.clone(), text, callers })
-                }
-                None => self.reply_to_words(&callers, admin::render(word, &report), now, out),
-            }
-        }
-        self.word_requests.discard(report);
     }
 
     /// Does one slice each of copying watches, rendering a text, and freeing paths.
@@ -218,22 +234,47 @@ impl Shard {
     pub(super) fn work_on_lists(&mut self, now: Now, out: &mut Effects) {
         self.copy_slice(out);
         let is_done = |it: &mut RenderJob| !it.text.print(&it.report, limits::WATCHES_AT_ONCE);
-        if let Some(RenderJob { kind, report, text, callers }) = self.word_requests.rendering.pop_front_if(is_done) {
-            self.word_requests.cool_down_after(kind, &report, now);
-            self.reply_to_words(&callers, text.finish(&report), now, out);
-            self.word_requests.discard(report);
+        if let Some(RenderJob { kind, report, text, callers }) =
+            self.clients.word_requests.rendering.pop_front_if(is_done)
+        {
+            self.clients.word_requests.cool_down_after(kind, &report, now);
+            self.words().reply_to_words(&callers, text.finish(&report), now, out);
+            self.clients.word_requests.discard(report);
         }
-        self.word_requests.free_slice();
-        self.word_requests.recount();
+        self.clients.word_requests.free_slice();
+        self.clients.word_requests.recount();
     }
+}
 
-    /// Frees memory by resetting some callers of words. False if they take none.
-    pub(super) fn drop_word_request(&mut self, now: Now, out: &mut Effects) -> bool {
-        let Some(RenderJob { report, callers, .. }) = self.word_requests.rendering.pop_front() else {
-            return self.drop_longest_word_reply(now, out);
-        };
-        self.word_requests.discard(report);
-        self.reset_callers(&callers, now, out);
-        true
+impl WordHandler<'_> {
+    /// Answers a four-letter word, and returns how many bytes were used. `None` if the bytes do not begin with a word.
+    pub fn maybe_word(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) -> Option<usize> {
+        let head = rest.first_chunk::<4>()?;
+        if let Some(word) = KeeperWord::from_bytes(*head) {
+            self.on_keeper_word(conn, *head, word, now, out);
+            return Some(rest.len());
+        }
+        let word = Word::from_bytes(*head)?;
+        let is_allowed = self.settings.words.allows(word);
+        let argument = rest[4..].first_chunk::<8>().map(|bytes| i64::from_be_bytes(*bytes));
+        if is_allowed && (word == Word::TelnetClose || word == Word::Stmk && argument.is_none()) {
+            return None; // As the length of a frame it ends the connection.
+        }
+        self.counters.stats.received += 1;
+        let c = self.clients.conns.get_mut(conn)?;
+        c.stats.received += 1;
+        c.last_active = now.mono;
+        if is_allowed && word != Word::Ruok {
+            c.phase = Phase::Asking(word);
+            let kind = word.survey(argument.unwrap_or(0), c.tls.on_secure_port);
+            self.ask_for_survey(conn, kind, now, out);
+        } else {
+            let text = if is_allowed { "imok".to_owned() } else { admin::not_whitelisted(word) };
+            c.output.extend_from_slice(text.as_bytes());
+            self.counters.stats.sent += 1;
+            mark_dirty(c, out);
+            self.clients.close(conn, out);
+        }
+        Some(rest.len())
     }
 }

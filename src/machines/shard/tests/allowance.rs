@@ -34,12 +34,12 @@ fn the_largest_client_is_closed_when_memory_is_used_up() {
     rig.send(greedy[1], &half_a_frame);
     rig.send(greedy[2], &half_a_frame[..200_000]);
     assert_eq!(rig.out.close.iter().map(|close| close.conn).collect::<Vec<_>>(), [greedy[1]]);
-    assert_eq!(rig.shard.metrics.met(Limit::ClientMemory), 1);
-    assert!(rig.shard.client_memory() <= 600_000);
+    assert_eq!(rig.shard.counters.metrics.met(Limit::ClientMemory), 1);
+    assert!(rig.shard.clients.memory() <= 600_000);
     for conn in modest.into_iter().chain([greedy[0], greedy[2]]) {
         rig.shard.on_hangup(conn, &mut rig.out);
     }
-    assert_eq!(rig.shard.client_memory(), 0);
+    assert_eq!(rig.shard.clients.memory(), 0);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn watches_and_identities_count_as_memory() {
         rig.shard.on_flushed(watcher, rig.now, &mut rig.out);
     }
     assert!(rig.is_closed(watcher) && !rig.is_closed(modest));
-    assert!(rig.shard.client_memory() < 10_000);
+    assert!(rig.shard.clients.memory() < 10_000);
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn one_watch_too_many_fails_with_its_read() {
     assert_eq!(heads(&rig.output(conn)), [(1, -101), (2, 0), (3, -125), (4, -101), (5, -101)]);
     rig.send(other, &exists(1, "/b", true));
     assert_eq!(heads(&rig.output(other)), [(1, -101)]);
-    assert_eq!(rig.shard.metrics.met(Limit::Watches), 1);
+    assert_eq!(rig.shard.counters.metrics.met(Limit::Watches), 1);
     rig.commit(&create("/a", b""));
     rig.output(conn);
     rig.send(conn, &exists(6, "/b", true));
@@ -103,7 +103,7 @@ fn identities_are_few_and_short() {
     rig.send(long, &auth("digest", &"x".repeat(700_000)));
     assert_eq!(heads(&rig.output(long)), [(-4, -115)]);
     assert!(rig.is_closed(conn) && rig.is_closed(long));
-    assert_eq!(rig.shard.metrics.met(Limit::Identities), 2);
+    assert_eq!(rig.shard.counters.metrics.met(Limit::Identities), 2);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_shard_borrows_what_others_leave_and_gives_it_back() {
         conn
     };
     let greedy = watch(&mut busy, 34);
-    assert!(busy.shard.client_memory() > 3_400_000 && !busy.is_closed(greedy));
+    assert!(busy.shard.clients.memory() > 3_400_000 && !busy.is_closed(greedy));
     let modest = watch(&mut other, 9);
     busy.tick();
     busy.end_turn();

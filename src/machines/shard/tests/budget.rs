@@ -82,7 +82,7 @@ fn a_write_waits_for_expensive_reads_before_it_and_not_for_cheap_ones() {
 fn a_deferred_client_touches_its_session() {
     let mut rig = with_children();
     let conn = rig.connect();
-    let session = rig.shard.conns.get(conn).unwrap().session;
+    let session = rig.shard.clients.conns.get(conn).unwrap().session;
     let lists: Vec<u8> = (1..=910).flat_map(list).collect();
     rig.shard.on_bytes(conn, &lists, rig.now, &mut rig.out);
     for _ in 0..3 {

@@ -81,15 +81,15 @@ fn run(seed: u64, trailer: &[u8]) -> (Vec<u8>, String) {
     }
     let received = received.concat();
     assert!(heads(&received).iter().map(|(xid, _)| *xid).eq(1..=xid), "every request is answered, in its order");
-    let (metrics, stats) = (&rig.shard.metrics, &rig.shard.stats);
+    let (metrics, stats) = (&rig.shard.counters.metrics, &rig.shard.counters.stats);
     let counters = [Counter::OpCountTotal, Counter::OpCountGetData, Counter::OpCountExists, Counter::ResponseBytes];
     let counted = (
         counters.map(|counter| metrics.counter(counter)),
         metrics.advanced(Advanced::Readlatency).summary,
         metrics.read_per_namespace.iter().collect::<Vec<_>>(),
         (stats.received, stats.sent, stats.latency_ms, stats.response_sizes),
-        rig.shard.conns.get(conn).map(|c| (c.stats, c.last_latency_ms)),
-        (rig.shard.outstanding.requests, rig.shard.outstanding.bytes),
+        rig.shard.clients.conns.get(conn).map(|c| (c.stats, c.last_latency_ms)),
+        (rig.shard.clients.outstanding.requests, rig.shard.clients.outstanding.bytes),
     );
     let waited = metrics.advanced(Advanced::ReadCommitprocTimeMs).summary.count;
     assert!(waited > 0 && waited == metrics.basic(Basic::ReadsAfterWriteInSessionQueue).count);

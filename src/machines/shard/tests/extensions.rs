@@ -24,7 +24,7 @@ fn barriers(rig: &mut Rig) -> Vec<Xid> {
 
 fn confirm(rig: &mut Rig, xid: Xid) {
     let answer = Some(Answer { to: Origin::barrier(ShardId(0)), kind: ok(xid.0) });
-    rig.deliver(vec![Entry { zxid: rig.shard.applied, changes: Changes::new(), answer }]);
+    rig.deliver(vec![Entry { zxid: rig.shard.committed.applied, changes: Changes::new(), answer }]);
 }
 
 #[test]
@@ -107,11 +107,11 @@ fn an_index_follows_the_changes_that_come_while_it_is_built_and_goes_when_it_is_
     ask_for_page(&mut rig, conn, "097");
     assert_eq!(page(&mut rig, conn).unwrap(), ["098"]);
     let (parent, names, pieces) = (512 + 2, (99 * 11 + 1) / 4 * 5, 50 * 128);
-    assert_eq!(rig.shard.listings.memory(), parent + names + pieces);
+    assert_eq!(rig.shard.committed.listings.memory(), parent + names + pieces);
     rig.pass_ms(601_000);
     rig.tick();
     rig.end_turn();
-    assert_eq!(rig.shard.listings.memory(), 0);
+    assert_eq!(rig.shard.committed.listings.memory(), 0);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn an_index_that_does_not_fit_is_refused_before_or_while_it_is_built() {
         let (mut rig, conn) = with_children(500, memory_bytes);
         ask_for_page(&mut rig, conn, "");
         assert_eq!(page(&mut rig, conn), Err(ErrorCode::QuotaExceeded.code()));
-        assert_eq!(rig.shard.listings.memory(), 0);
+        assert_eq!(rig.shard.committed.listings.memory(), 0);
     }
 }
 
@@ -137,7 +137,7 @@ fn indexes_that_find_no_room_do_not_pile_up() {
                 ask_for_page(&mut rig, *conn, "");
             }
         }
-        assert!(rig.shard.listings.memory() <= 490_000 / 2);
+        assert!(rig.shard.committed.listings.memory() <= 490_000 / 2);
     }
     assert!(refusals >= 30, "{refusals}");
 }

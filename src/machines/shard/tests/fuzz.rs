@@ -47,7 +47,8 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
             if step % 5 == 0 {
                 rig.commit(&create(&format!("/n{step}"), b"x"));
             }
-            let kept = rig.shard.conns.get(noisy).map_or(0, |c| c.input.len() + c.output.len() + c.queue.bytes());
+            let kept =
+                rig.shard.clients.conns.get(noisy).map_or(0, |c| c.input.len() + c.output.len() + c.queue.bytes());
             assert!(kept <= 2 * limits::CONN_OUTPUT_PAUSE_BYTES, "seed {seed} step {step}: {kept}");
             if rig.is_closed(noisy) {
                 rig.shard.on_hangup(noisy, &mut rig.out);
@@ -62,8 +63,8 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
             assert_eq!(heads(&rig.output(witness)), [(-2, 0)], "seed {seed} step {step}");
         }
         rig.shard.on_hangup(noisy, &mut rig.out);
-        assert!(rig.shard.watches.is_empty());
-        assert_eq!((rig.shard.conns.live(), rig.shard.outstanding.requests), (1, 0));
+        assert!(rig.shard.clients.watches.is_empty());
+        assert_eq!((rig.shard.clients.conns.live(), rig.shard.clients.outstanding.requests), (1, 0));
     }
 }
 
@@ -93,6 +94,6 @@ fn a_stream_means_the_same_however_it_is_cut() {
             rest = tail;
         }
         assert_eq!(rig.output(conn), expected);
-        assert_eq!(rig.shard.conns.get(conn).unwrap().input.capacity(), 0, "kept input is given back");
+        assert_eq!(rig.shard.clients.conns.get(conn).unwrap().input.capacity(), 0, "kept input is given back");
     }
 }

@@ -90,12 +90,12 @@ fn a_herd_counts_one_body_and_each_old_version_counts_for_its_reader() {
         conn
     };
     let herd = Vec::from_iter((0..200).map(|at| ask(&mut rig, &[get_data, children][at % 2](1, "/a", false))));
-    assert!((130_000..400_000).contains(&rig.shard.client_memory()) && rig.out.close.is_empty());
+    assert!((130_000..400_000).contains(&rig.shard.clients.memory()) && rig.out.close.is_empty());
     for version in 1..50 {
         rig.commit(&set_data("/a", &[0; 100_000], version));
         ask(&mut rig, &get_data(1, "/a", false));
     }
-    assert!(rig.out.close.len() > 25 && rig.shard.client_memory() <= 2 << 20);
+    assert!(rig.out.close.len() > 25 && rig.shard.clients.memory() <= 2 << 20);
     assert!(herd.into_iter().chain([modest]).all(|conn| !rig.is_closed(conn)));
 }
 
@@ -120,7 +120,7 @@ fn a_client_that_is_closed_gets_the_rest_of_its_lent_reply() {
         let (mut rig, conn) = with_large_znode(lends);
         rig.send(conn, &get_data(1, "/a", false));
         let first = receive(&mut rig, conn, 1_000);
-        rig.shard.close(conn, &mut rig.out);
+        rig.shard.clients.close(conn, &mut rig.out);
         [first, rig.output(conn)].concat()
     });
     assert!(lent.len() > 70_000 && lent == copied);
@@ -135,6 +135,6 @@ fn a_herd_that_is_closed_gets_few_copies() {
         rig.send(conn, &get_data(1, "/a", false));
         rig.end_turn();
     }
-    herd.iter().for_each(|conn| rig.shard.close(*conn, &mut rig.out));
+    herd.iter().for_each(|conn| rig.shard.clients.close(*conn, &mut rig.out));
     assert_eq!(herd.iter().filter(|conn| rig.output(**conn).len() > 70_000).count(), 8);
 }

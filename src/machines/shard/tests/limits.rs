@@ -38,10 +38,10 @@ fn an_idle_connection_gives_its_buffers_back_and_loses_no_request() {
     rig.send(conn, &[get_data(1, "/big", false), delete_request(2, "/a"), exists(3, "/big", false)].concat());
     rig.shard.output(conn).clear();
     rig.tick();
-    assert!(rig.shard.client_memory() > 50_000);
+    assert!(rig.shard.clients.memory() > 50_000);
     rig.pass_ms(1000);
     rig.tick();
-    assert!(rig.shard.client_memory() < 1000);
+    assert!(rig.shard.clients.memory() < 1000);
     rig.answer(conn, ok(2));
     assert_eq!(heads(&rig.output(conn)), [(2, 0), (3, 0)]);
 }
@@ -93,10 +93,10 @@ fn too_many_writes_under_way_pause_those_who_have_some() {
 fn the_queue_behind_a_write_is_bounded() {
     let mut rig = Rig::with(|settings| settings.visit_nanos = settings.turn_nanos);
     let conn = rig.connect();
-    rig.shard.outstanding.requests_max = usize::MAX;
+    rig.shard.clients.outstanding.requests_max = usize::MAX;
     let reads: Vec<u8> = (2..6000).flat_map(|xid| get_data(xid, "/", false)).collect();
     rig.send(conn, &[delete_request(1, "/a"), reads].concat());
-    assert_eq!(rig.shard.conns.get(conn).unwrap().queue.len(), limits::CONN_PENDING_MAX);
+    assert_eq!(rig.shard.clients.conns.get(conn).unwrap().queue.len(), limits::CONN_PENDING_MAX);
     assert!(!rig.shard.wants_input(conn));
     rig.answer(conn, ok(1));
     let output = rig.output(conn);
@@ -109,7 +109,7 @@ fn the_queue_behind_a_write_is_bounded() {
 fn a_paused_connection_touches_its_session() {
     let mut rig = Rig::with(|settings| settings.outstanding_max = 1);
     let conn = rig.connect();
-    let session = rig.shard.conns.get(conn).unwrap().session;
+    let session = rig.shard.clients.conns.get(conn).unwrap().session;
     let writes: Vec<u8> = (1..=5).flat_map(|xid| delete_request(xid, "/a")).collect();
     rig.send(conn, &writes);
     rig.tick();
@@ -134,7 +134,7 @@ fn silence_ends_connections() {
         rig.tick();
     }
     assert!(rig.is_closed(silent) && rig.is_closed(nobody) && !rig.is_closed(talking));
-    assert_eq!(rig.shard.metrics.counter(Counter::SessionlessConnectionsExpired), 1);
+    assert_eq!(rig.shard.counters.metrics.counter(Counter::SessionlessConnectionsExpired), 1);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn large_requests_are_gated_by_their_length_word() {
     rig.mail();
     rig.send(third, &big(1));
     assert_eq!(rig.mail().len(), 1);
-    assert_eq!(rig.shard.metrics.counter(Counter::LargeRequestsRejected), 1);
+    assert_eq!(rig.shard.counters.metrics.counter(Counter::LargeRequestsRejected), 1);
 }
 
 #[test]
@@ -190,7 +190,7 @@ fn the_connection_throttle_refuses_handshakes() {
     let conn = rig.accept();
     rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
     assert!(rig.is_closed(conn) && rig.mail().is_empty());
-    assert_eq!(rig.shard.metrics.counter(Counter::ConnectionRejected), 1);
+    assert_eq!(rig.shard.counters.metrics.counter(Counter::ConnectionRejected), 1);
 }
 
 #[test]
@@ -249,6 +249,6 @@ fn the_events_of_one_change_stay_within_the_memory_for_clients() {
         );
     }
     let entry = rig.entry(Default::default(), &create(&format!("/{}", "x".repeat(100_000)), b""), None);
-    rig.shard.apply_change(&entry.changes[0], entry.zxid, rig.now, &mut rig.out);
-    assert!((1 << 19..=1 << 20).contains(&rig.shard.client_memory()));
+    rig.shard.changes().apply_change(&entry.changes[0], entry.zxid, rig.now, &mut rig.out);
+    assert!((1 << 19..=1 << 20).contains(&rig.shard.clients.memory()));
 }

@@ -52,8 +52,8 @@ fn change(rig: &mut Rig, rng: &mut SplitMix64) {
     let (path, data) = (*rng.pick(&PATHS), vec![rng.below(256) as u8; *rng.pick(&[1, 2000])]);
     let closed = vec![Acl { perms: Perms::ADMIN, id: Id::new("world", "anyone") }];
     let acl = if rng.below(8) == 0 { closed } else { open_acl().to_vec() };
-    let txn = match (rig.shard.tree.get(path), rng.below(4)) {
-        (None, _) if rig.shard.tree.get(path.rsplit_once('/').unwrap().0).is_none() => return,
+    let txn = match (rig.shard.committed.tree.get(path), rng.below(4)) {
+        (None, _) if rig.shard.committed.tree.get(path.rsplit_once('/').unwrap().0).is_none() => return,
         (None, _) => create_with(path, &data, &acl, path.ends_with('2')),
         (Some(node), 0 | 1) if node.num_children() == 0 => delete(path),
         (_, 2) => Txn::SetAcl { path: path.into(), acl: acl.into(), version: 1 },
@@ -80,19 +80,21 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
         let [at_once, sliced] = [4096, 1].map(|entries| {
             let mut rig = Rig::with(|it| (it.entries_at_once, it.visit_nanos) = (entries, 200 * entries as u64));
             let (conn, rng) = (rig.connect(), &mut SplitMix64(seed));
-            has_sorted_names.then(|| rig.shard.listings.children_min = 2);
+            has_sorted_names.then(|| rig.shard.committed.listings.children_min = 2);
             (0..30).for_each(|_| change(&mut rig, rng));
             rig.send(conn, &[exists(1, PATHS[2], true), children(2, PATHS[0], true)].concat());
             rig.output(conn);
-            rig.shard.conns.get_mut(conn).unwrap().turns_to_skip = 0;
+            rig.shard.clients.conns.get_mut(conn).unwrap().turns_to_skip = 0;
             let reads = (0..12).map(|_| (*rng.pick(&kinds), *rng.pick(&PATHS)));
             let request = multi_read(reads.map(|((code, rest), path)| (code, path, rest)));
             rig.shard.on_bytes(conn, &request, rig.now, &mut rig.out);
-            assert_eq!(rig.shard.pending_reads.len(), usize::from(entries == 1));
+            assert_eq!(rig.shard.clients.pending_reads.len(), usize::from(entries == 1));
             for turn in 0..60 {
                 if turn == seed % 100 {
-                    let past =
-                        ringkeeper_state::mail::Past { tree: rig.shard.tree.replicate(), zxid: rig.shard.applied };
+                    let past = ringkeeper_state::mail::Past {
+                        tree: rig.shard.committed.tree.replicate(),
+                        zxid: rig.shard.committed.applied,
+                    };
                     rig.shard.on_mail(ToShard::Reset(Box::new(past)), rig.now, &mut rig.out);
                 }
                 change(&mut rig, rng);
@@ -101,7 +103,7 @@ fn amid_changes_a_read_in_slices_gives_the_reply_and_events_of_one_that_is_answe
             let mut frames = frames(&read_all(&mut rig, conn));
             // The names of a parent that has changed meanwhile come in another order.
             has_sorted_names.then(|| frames[0].body.sort_unstable());
-            (frames, rig.shard.watches.watch_count())
+            (frames, rig.shard.clients.watches.watch_count())
         });
         assert!(at_once == sliced, "seed {seed}");
     }
@@ -120,7 +122,7 @@ fn many_paths_and_long_replies_are_served_in_short_turns_with_the_memory_of_othe
     let heads = Vec::from_iter(replies.iter().map(|it| (it.xid, it.error, it.body.len())));
     assert_eq!(heads, [(9, 0, 0), (1, 0, 200_000 * 1361 + 9), (-2, 0, 0)]);
     assert!(replies[1].body.chunks_exact(1361).all(|result| result[13..1293] == [7; 1280]));
-    assert!(rig.shard.budget.turn_cost_max() < 2_000_000 && rig.shard.client_memory() < 1 << 20);
+    assert!(rig.shard.clients.budget.turn_cost_max() < 2_000_000 && rig.shard.clients.memory() < 1 << 20);
 }
 
 #[test]

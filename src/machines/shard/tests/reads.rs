@@ -146,7 +146,7 @@ fn reads_fail_as_zookeeper_says() {
         let output = rig.output(conn);
         assert_eq!(frames(&output)[0].error, error, "{bytes:?}");
     }
-    assert_eq!(rig.shard.watches.watch_count(), 1, "only exists waits for what is not there");
+    assert_eq!(rig.shard.clients.watches.watch_count(), 1, "only exists waits for what is not there");
     assert!(rig.mail().is_empty(), "what cannot be decoded consumes nothing");
     rig.send(conn, &request(13, OpCode::Multi, |w| w.i32(9)));
     assert_eq!(rig.mail().len(), 1, "but a multi, which is numbered before it is read");
@@ -163,7 +163,7 @@ fn reads_fail_as_zookeeper_says() {
 fn small_reads_have_their_bodies() {
     let mut rig = Rig::new();
     let conn = rig.connect();
-    let session = rig.shard.conns.get(conn).unwrap().session;
+    let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for path in ["/a", "/ab"] {
         let entry = rig.entry(session, &create_with(path, b"", &ringkeeper_wire::base::open_acl(), true), None);
         rig.deliver(vec![entry]);
@@ -254,7 +254,7 @@ fn a_multi_read_answers_each_part() {
     assert_eq!(reader.i32(), Ok(-101));
     assert_eq!(next(&mut reader), (-1, true, -1));
     assert!(reader.is_empty());
-    assert!(rig.shard.watches.is_empty(), "parts of a multiRead set no watch");
+    assert!(rig.shard.clients.watches.is_empty(), "parts of a multiRead set no watch");
 }
 
 #[test]

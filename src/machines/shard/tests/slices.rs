@@ -51,7 +51,7 @@ fn a_long_list_is_of_one_moment_and_what_happened_since_is_told_behind_it() {
 #[test]
 fn a_list_that_waits_for_its_names_takes_effect_when_they_are_ready() {
     let mut rig = with_children();
-    rig.shard.listings.children_min = 2;
+    rig.shard.committed.listings.children_min = 2;
     let conn = rig.connect();
     rig.shard.on_bytes(conn, &[children(1, "/a", true), ping()].concat(), rig.now, &mut rig.out);
     assert!(rig.output(conn).is_empty());
@@ -67,7 +67,7 @@ fn a_list_that_waits_for_its_names_takes_effect_when_they_are_ready() {
 fn a_sliced_list_of_ephemerals_has_only_the_requested_prefix() {
     let mut rig = Rig::with(|settings| settings.entries_at_once = 4);
     let conn = rig.connect();
-    let session = rig.shard.conns.get(conn).unwrap().session;
+    let session = rig.shard.clients.conns.get(conn).unwrap().session;
     for number in 0..20 {
         let path = format!("/{}{number:02}", if number % 2 == 0 { "a" } else { "b" });
         let entry = rig.entry(session, &create_with(&path, b"", &open_acl(), true), None);

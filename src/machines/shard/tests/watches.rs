@@ -68,7 +68,7 @@ fn a_watcher_without_read_permission_gets_no_event_and_loses_its_watch() {
     rig.commit(&create_with("/s", b"", &secret, false));
     assert_eq!(events(&mut rig, unauthorized), []);
     assert_eq!(events(&mut rig, authorized), [(1, "/s".to_owned())]);
-    assert!(rig.shard.watches.is_empty());
+    assert!(rig.shard.clients.watches.is_empty());
     rig.send(authorized, &exists(2, "/s", true));
     rig.send(unauthorized, &add_watch(2, "/s", 0));
     rig.output(authorized);
@@ -113,7 +113,7 @@ fn a_reconnecting_client_catches_up_before_its_reply() {
     assert_eq!(events, own);
     assert!(all[..all.len() - 1].iter().all(|frame| frame.zxid == -1));
     // /old data, /absent, /old child, /x in both tables, /y.
-    assert_eq!(rig.shard.watches.watch_count(), 6);
+    assert_eq!(rig.shard.clients.watches.watch_count(), 6);
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn watches_can_be_looked_for_and_removed() {
     assert_eq!(ask(&mut rig, OpCode::RemoveWatches, "/a", 3), 0);
     assert_eq!(ask(&mut rig, OpCode::AddWatch, "/a", 2), -5);
     assert_eq!(ask(&mut rig, OpCode::AddWatch, "a", 0), -8);
-    assert!(rig.shard.watches.is_empty());
+    assert!(rig.shard.clients.watches.is_empty());
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn watches_end_with_their_connection() {
     rig.send(conn, &[add_watch(1, "/", 1), exists(2, "/a", true)].concat());
     rig.output(conn);
     rig.shard.on_hangup(conn, &mut rig.out);
-    assert!(rig.shard.watches.is_empty());
+    assert!(rig.shard.clients.watches.is_empty());
     let next = rig.connect();
     rig.commit(&create("/a", b""));
     assert!(rig.output(next).is_empty());

@@ -174,10 +174,10 @@ fn many_watches_are_listed_in_slices_and_sent_in_pieces() {
 fn an_unread_answer_counts_as_memory_and_goes_before_any_session() {
     let mut rig = Rig::new();
     let watchers = with_watches(&mut rig, 5000);
-    let (caller, before) = (rig.accept(), rig.shard.client_memory());
+    let (caller, before) = (rig.accept(), rig.shard.clients.memory());
     ask_in_turns(&mut rig, caller, b"wchp");
-    assert!(rig.shard.client_memory() > before + 400_000 && !rig.is_closed(caller));
-    rig.shard.allowance.memory_bytes = before + 1000;
+    assert!(rig.shard.clients.memory() > before + 400_000 && !rig.is_closed(caller));
+    rig.shard.clients.allowance.memory_bytes = before + 1000;
     rig.end_turn();
     assert_eq!([caller, watchers[0], watchers[1]].map(|conn| rig.is_closed(conn)), [true, false, false]);
 }

@@ -63,7 +63,7 @@ fn requests_are_answered_in_the_order_they_came() {
     let output = rig.output(conn);
     assert_eq!(heads(&output), [(7, 0), (8, -101)]);
     assert_eq!(frames(&output)[0].body, b"\0\0\0\x02/a");
-    assert_eq!(rig.shard.outstanding.requests, 0);
+    assert_eq!(rig.shard.clients.outstanding.requests, 0);
 }
 
 #[test]
@@ -112,9 +112,9 @@ fn closing_a_session_is_answered_and_then_the_connection_ends() {
     rig.answer(conn, ok(1));
     assert_eq!(heads(&rig.output(conn)), [(1, 0)], "nothing after the last answer");
     assert!(rig.is_closed(conn));
-    assert_eq!(rig.shard.outstanding.requests, 0);
+    assert_eq!(rig.shard.clients.outstanding.requests, 0);
     rig.shard.on_flushed(conn, rig.now, &mut rig.out);
-    assert_eq!(rig.shard.conns.live(), 0);
+    assert_eq!(rig.shard.clients.conns.live(), 0);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn answers_for_closed_connections_are_dropped() {
 fn every_request_but_authentication_is_a_sign_of_life() {
     let mut rig = Rig::new();
     let conn = rig.connect();
-    let session = rig.shard.conns.get(conn).unwrap().session;
+    let session = rig.shard.clients.conns.get(conn).unwrap().session;
     rig.send(conn, &auth("ip", ""));
     rig.tick();
     let touched = |rig: &mut Rig| match rig.mail().pop() {
@@ -168,6 +168,6 @@ fn an_answer_out_of_order_ends_the_connection() {
             rig.answer(conn, answer.clone());
             assert!(rig.is_closed(conn) && rig.output(conn).is_empty());
         }
-        assert_eq!(rig.shard.outstanding.requests, 0);
+        assert_eq!(rig.shard.clients.outstanding.requests, 0);
     }
 }

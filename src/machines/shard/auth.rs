@@ -1,0 +1,80 @@
+//! The auth packet: digest logins, and the schemes that only claim or request something.
+
+use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_state::tree::auth;
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::extension::announced;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::Request;
+
+use super::Effects;
+use super::barrier::Reads;
+use super::handlers::LoginHandler;
+
+impl LoginHandler<'_> {
+    /// An auth packet is answered when it is read, ahead of the queue: later requests already have the new ids (W-15).
+    pub fn on_auth(&mut self, conn: ConnId, xid: Xid, reader: Reader<'_>, now: Now, out: &mut Effects) {
+        let Ok(Request::Auth { scheme, auth: proof }) = Request::decode(OpCode::Auth, reader) else {
+            return self.clients.close_for_fault(conn, "undecodable auth packet", now, out);
+        };
+        let ids = match (scheme.as_deref(), proof) {
+            (Some("digest"), Some(proof)) => auth::digest_ids(&self.settings.auth, proof),
+            // The address is an identity from the start; claiming it again proves nothing new.
+            (Some("ip"), _) => Some(Vec::new()),
+            // So is the name in the client's certificate.
+            (Some("x509"), _) if self.clients.has_certificate(conn) => Some(Vec::new()),
+            (Some(announced::LINEARIZABLE), _) => {
+                self.make_linearizable(conn);
+                Some(Vec::new())
+            }
+            (Some("ensemble"), name) if self.settings.ensemble_names.is_some() => {
+                if !self.is_ensemble(name.unwrap_or_default()) {
+                    return self.clients.close_for_fault(
+                        conn,
+                        "the client asks for another ensemble (ensembleAuthName)",
+                        now,
+                        out,
+                    );
+                }
+                Some(Vec::new())
+            }
+            _ => None,
+        };
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let fault = match ids {
+            Some(ids) if self.clients.allowance.permits_identities(c, &ids) => {
+                ids.into_iter().for_each(|id| c.add_id(id));
+                return self.replies().answer_now(conn, xid, None, out);
+            }
+            Some(_) => {
+                self.counters.metrics.meet(Limit::Identities);
+                "more or longer identities than one connection may have (ringkeeper.maxClientIdentities)"
+            }
+            None => "authentication failed",
+        };
+        self.replies().answer_now(conn, xid, Some(ErrorCode::AuthFailed), out);
+        self.clients.close_for_fault(conn, fault, now, out);
+    }
+
+    /// Whether a client that asks for the ensemble of this name is right here (parity A-46).
+    fn is_ensemble(&mut self, name: &[u8]) -> bool {
+        let names = self.settings.ensemble_names.as_deref().unwrap_or_default();
+        if name.is_empty() || names.is_empty() {
+            self.counters.metrics.count(Counter::EnsembleAuthSkip);
+            return true;
+        }
+        let is_ours = names.iter().any(|ours| ours.as_bytes() == name);
+        self.counters.metrics.count(if is_ours { Counter::EnsembleAuthSuccess } else { Counter::EnsembleAuthFail });
+        is_ours
+    }
+
+    /// The client asks for it. That ends the visit: the requests behind it must take the other way.
+    pub(super) fn make_linearizable(&mut self, conn: ConnId) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        if c.extras.reads() == Reads::Local && !self.settings.serves_from_start {
+            c.extras.used().reads = Reads::Linearizable { cleared_bytes: 0 };
+            self.clients.defer(self.counters, conn);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Applies committed changes to the shard's tree, and sends their watch events.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_state::mail::metrics::{Basic, Counter};
+use ringkeeper_state::tree::{AclId, Change, Znode, ZnodeKind, acl};
+use ringkeeper_state::watch::Watcher;
+use ringkeeper_wire::base::{Now, Perms, ShardId, Zxid, limits, path};
+use ringkeeper_wire::codec::reply::{self, EventKind};
+
+use super::handlers::ChangeHandler;
+use super::{Effects, mark_dirty};
+
+/// Kept between events, so that an event allocates nothing.
+#[derive(Default)]
+pub(super) struct EventBuffers {
+    watcher_scratch: Vec<Watcher>,
+    event_scratch: Vec<u8>,
+    verdicts: Verdicts,
+}
+
+/// An ACL that takes more comparisons with a watcher's identities is checked once for each transaction.
+const COMPARISONS_MAX: usize = 16;
+
+/// Which watchers long ACLs let read, during one transaction. A multi may change the same znode thousands of times.
+#[derive(Default)]
+struct Verdicts {
+    zxid: Zxid,
+    known: BTreeMap<(Watcher, AclId), bool>,
+}
+
+impl Verdicts {
+    const KNOWN_MAX: usize = 1 << 16;
+
+    fn of(&mut self, key: (Watcher, AclId), zxid: Zxid, judge: impl FnOnce() -> bool) -> bool {
+        if std::mem::replace(&mut self.zxid, zxid) != zxid || self.known.len() > Verdicts::KNOWN_MAX {
+            self.known.clear();
+        }
+        *self.known.entry(key).or_insert_with(judge)
+    }
+}
+
+impl ChangeHandler<'_> {
+    /// Sends an event to all watchers of this change of `path`. It is encoded once, and copied for each watcher. A
+    /// watcher needs the READ permission of the znode's ACL, so this is called before a deletion is applied (parity
+    /// WA-34).
+    pub(super) fn fire(&mut self, kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
+        let mut hit = std::mem::take(&mut self.events.watcher_scratch);
+        hit.clear();
+        let (data_matches, child_matches) = self.clients.watches.fire(kind, path, &mut hit);
+        let counted = match kind {
+            EventKind::NodeCreated => Basic::NodeCreatedWatchCount,
+            EventKind::NodeDeleted => Basic::NodeDeletedWatchCount,
+            EventKind::NodeDataChanged => Basic::NodeChangedWatchCount,
+            EventKind::NodeChildrenChanged => Basic::NodeChildrenWatchCount,
+        };
+        for matches in [data_matches, child_matches] {
+            if matches > 0 {
+                self.counters.metrics.add(counted, matches as u64);
+            }
+        }
+        if !hit.is_empty() {
+            self.send_event(&hit, kind, path, zxid, now, out);
+        }
+        self.events.watcher_scratch = hit;
+    }
+
+    fn send_event(&mut self, hit: &[Watcher], kind: EventKind, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
+        self.events.event_scratch.clear();
+        reply::event(&mut self.events.event_scratch, zxid, kind, path);
+        let list = self
+            .committed
+            .tree
+            .get(path)
+            .filter(|node| node.acl_id() != AclId::OPEN)
+            .map(|node| (node.acl_id(), self.committed.tree.acl_list(node.acl_id()).clone()));
+        let mut full = Vec::new();
+        for watcher in hit {
+            let Some(c) = self.clients.conns.in_slot(*watcher) else { continue };
+            let permits = |list| acl::permits(list, &c.ids, Perms::READ, &self.settings.auth);
+            let may_read = match &list {
+                None => true,
+                Some((_, list)) if list.len() * c.ids.len() <= COMPARISONS_MAX => permits(list),
+                Some((id, list)) => self.events.verdicts.of((*watcher, *id), zxid, || permits(list)),
+            };
+            if !may_read {
+                continue;
+            }
+            // Events of changes after the list began come behind the list.
+            let output = c.output_behind_reply();
+            let room = output.capacity();
+            output.extend_from_slice(&self.events.event_scratch);
+            let (has_grown, is_full) = (output.capacity() > room, output.len() > limits::CONN_OUTPUT_MAX_BYTES);
+            c.stats.sent += 1;
+            self.counters.stats.sent += 1;
+            let bytes = self.events.event_scratch.len() - 4; // the length itself is not counted
+            self.counters.stats.response_sizes.add(bytes);
+            self.counters.metrics.count_by(Counter::WatchBytes, bytes as u64);
+            mark_dirty(c, out);
+            let conn = c.id;
+            if is_full {
+                full.push(conn);
+            }
+            if has_grown {
+                self.clients.conns.recount(conn);
+                // One transaction can have gigabytes of events.
+                self.reads().enforce_memory_limit(now, out);
+            }
+        }
+        for conn in full {
+            self.clients.abort_for_fault(conn, "client does not read its events", now, out);
+        }
+    }
+
+    #[inline(always)]
+    pub fn apply_change(&mut self, change: &Change, zxid: Zxid, now: Now, out: &mut Effects) {
+        match change {
+            Change::Insert { node, parent_pzxid, .. } => {
+                self.committed.tree.absorb(change);
+                self.count_write(change, node, node.data_len());
+                self.count_ttl(node, Counter::TtlNodeCreatedCount);
+                self.committed.listings.on_changed(node.path_bytes(), true, *parent_pzxid);
+                if !self.clients.watches.is_empty() {
+                    self.fire(EventKind::NodeCreated, node.path(), zxid, now, out);
+                    self.fire_parent(node.path(), zxid, now, out);
+                }
+            }
+            Change::Remove { node, parent_pzxid } => {
+                if !self.clients.watches.is_empty() {
+                    self.fire(EventKind::NodeDeleted, node.path(), zxid, now, out);
+                    self.fire_parent(node.path(), zxid, now, out);
+                }
+                self.committed.tree.absorb(change);
+                self.count_write(change, node, 0);
+                self.count_ttl(node, Counter::TtlNodeDeletedCount);
+                self.committed.listings.on_changed(node.path_bytes(), false, *parent_pzxid);
+            }
+            Change::SetData { node, .. } => {
+                self.committed.tree.absorb(change);
+                self.count_write(change, node, node.data_len());
+                if !self.clients.watches.is_empty() {
+                    self.fire(EventKind::NodeDataChanged, node.path(), zxid, now, out);
+                }
+            }
+            Change::SetAcl { .. }
+            | Change::Usage { .. }
+            | Change::DefineAcl { .. }
+            | Change::ForgetAcl { .. }
+            | Change::Share(_)
+            | Change::SessionOpened { .. }
+            | Change::SessionClosed { .. } => self.committed.tree.absorb(change),
+        }
+    }
+
+    fn fire_parent(&mut self, path: &str, zxid: Zxid, now: Now, out: &mut Effects) {
+        if let Some(parent) = path::parent(path) {
+            self.fire(EventKind::NodeChildrenChanged, parent, zxid, now, out);
+        }
+    }
+
+    /// Every shard applies every write, so only the first shard counts them.
+    #[inline(always)]
+    fn count_write(&mut self, change: &Change, node: &Znode, data_bytes: usize) {
+        if self.settings.shard == ShardId(0) {
+            let path = node.path_bytes();
+            if self.counters.metrics.write_per_namespace.add(path, (path.len() + data_bytes) as u64) {
+                self.sample_change(change);
+            }
+        }
+    }
+
+    fn count_ttl(&mut self, node: &Znode, counter: Counter) {
+        if self.settings.shard == ShardId(0) && matches!(node.kind(self.committed.tree.rules()), ZnodeKind::Ttl(_)) {
+            self.counters.metrics.count(counter);
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! Closing connections: idle ones, those that break a rule, and all that they leave behind.
+
+use ringkeeper_auth::sasl::{Progress, TicketOrder};
+use ringkeeper_state::mail::ToReplica;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{ConnId, Now, Origin, limits};
+
+use crate::admin::Word;
+use crate::shard::clients::Clients;
+use crate::shard::conn::{Conn, Phase};
+use crate::shard::counters::Counters;
+use crate::shard::words::LIST_MS_MAX;
+use crate::shard::{Close, Effects, Settings};
+
+impl Clients {
+    /// Frees the buffers of idle connections, and closes those that are silent for too long (parity W-10, W-11). Each
+    /// tick checks a part of the slots, so each slot is checked about once a second.
+    pub fn sweep(&mut self, counters: &mut Counters, settings: &Settings, now: Now, out: &mut Effects) {
+        const TICKS_A_ROUND: usize = 20;
+        const IDLE_MS: u64 = 500;
+        let end = self.conns.end() as u32;
+        let count = (self.conns.end() / TICKS_A_ROUND + 1) as u32;
+        for _ in 0..count.min(end) {
+            if self.sweep_at >= end {
+                self.sweep_at = 0;
+            }
+            let slot = self.sweep_at;
+            self.sweep_at += 1;
+            let granularity = settings.sessionless_timeout_ms;
+            let Some(c) = self.conns.in_slot(slot) else { continue };
+            let conn = c.id;
+            match c.phase {
+                Phase::Closing if c.output.is_empty() => self.conns.free(conn),
+                _ if now.mono.millis() < expires_ms(c, granularity) => {
+                    if now.mono.millis_since(c.last_active) >= IDLE_MS {
+                        c.trim();
+                        self.conns.recount(conn);
+                    }
+                }
+                // The client does not read its last replies.
+                Phase::Closing => {
+                    out.close.push(Close { conn, abort: true });
+                    self.conns.free(conn);
+                }
+                Phase::Live => self.close_for_fault(conn, "no byte was sent or received for its timeout", now, out),
+                Phase::Accepted | Phase::Connecting { .. } | Phase::Asking(_) => {
+                    counters.metrics.count(Counter::SessionlessConnectionsExpired);
+                    self.close_for_fault(conn, "it has not opened a session in time", now, out);
+                }
+            }
+        }
+    }
+
+    /// Closes a connection because the client broke a rule or a limit was reached, and logs the reason. Its output is
+    /// sent first, unless it is long.
+    pub fn close_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+        self.log_fault(conn, reason, now);
+        let owes_much = self.conns.get(conn).is_some_and(|c| c.output.len() > limits::LAST_OUTPUT_BYTES_MAX);
+        self.disconnect(Close { conn, abort: owes_much }, out);
+    }
+
+    /// As [`Clients::close_for_fault`], but resets the connection and never sends its output.
+    pub fn abort_for_fault(&mut self, conn: ConnId, reason: &str, now: Now, out: &mut Effects) {
+        self.log_fault(conn, reason, now);
+        self.disconnect(Close { conn, abort: true }, out);
+    }
+
+    fn log_fault(&mut self, conn: ConnId, reason: &str, now: Now) {
+        if let Some(c) = self.conns.get(conn)
+            && c.phase != Phase::Closing
+            && let Some(left_out) = self.fault_log.allow(now.mono)
+        {
+            tracing::warn!(code = "RK4003", peer = %c.peer, session = %c.session, reason, left_out, "closing a client's connection");
+        }
+    }
+
+    /// Closes a connection when its output has been sent.
+    pub fn close(&mut self, conn: ConnId, out: &mut Effects) {
+        self.disconnect(Close { conn, abort: false }, out);
+    }
+
+    pub fn disconnect(&mut self, close: Close, out: &mut Effects) {
+        let Close { conn, abort } = close;
+        let Some(c) = self.conns.get(conn) else { return };
+        if c.phase == Phase::Closing {
+            return;
+        }
+        if !abort {
+            self.copy_last_reply(conn, out);
+        }
+        self.forget(conn, out);
+        out.close.push(close);
+        if abort || self.conns.get(conn).is_some_and(|c| c.output.is_empty()) {
+            self.conns.free(conn);
+        }
+    }
+
+    /// Drops everything of a connection except its output, and tells the replica that the connection is gone.
+    pub fn forget(&mut self, conn: ConnId, out: &mut Effects) {
+        self.forget_login(conn, out);
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        if matches!(c.phase, Phase::Connecting { .. } | Phase::Live | Phase::Asking(_)) {
+            let origin = Origin { shard: self.shard, conn };
+            out.mail.push(ToReplica::Gone { origin, session: c.session });
+        }
+        c.phase = Phase::Closing;
+        c.input = Vec::new();
+        c.sliced = None;
+        c.extras.take_oversized();
+        self.pending_reads.remove(&conn);
+        while let Some(pending) = self.conns.get_mut(conn).and_then(|c| c.queue.pop()) {
+            self.outstanding.remove(pending.bytes());
+        }
+        self.keeper_requests.remove(&conn);
+        self.watches.forget(conn.slot);
+        self.paused.remove(&conn.slot);
+        self.blocked.remove(&conn);
+        self.word_requests.replies.forget(conn);
+    }
+
+    /// Tells the driver to drop the Kerberos context of an unfinished login.
+    pub(super) fn forget_login(&mut self, conn: ConnId, out: &mut Effects) {
+        let is_under_way = self.conns.get(conn).is_some_and(|c| c.sasl == Progress::Challenged);
+        if is_under_way && self.uses_kerberos {
+            self.pending_logins.remove(&conn);
+            out.logins.push((conn, TicketOrder::Forget));
+        }
+    }
+}
+
+/// When a silent connection is closed, in milliseconds of the monotonic clock. As in ZK's ExpiryQueue, it is rounded up
+/// to a multiple of the granularity (parity W-10, W-11).
+pub fn expires_ms(c: &Conn, granularity_ms: u64) -> u64 {
+    let granularity_ms = granularity_ms.max(1);
+    let timeout_ms = match c.phase {
+        Phase::Live => c.timeout_ms.max(0) as u64,
+        Phase::Asking(Word::Wchs | Word::Wchc | Word::Wchp) => granularity_ms.max(LIST_MS_MAX),
+        _ => granularity_ms,
+    };
+    ((c.last_active.millis() + timeout_ms) / granularity_ms + 1) * granularity_ms
+}

@@ -1,0 +1,86 @@
+//! Flow control: whether a connection is read, or waits until the shard has room. `budget.rs` defers it to a later turn.
+
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{ConnId, Instant, limits};
+use ringkeeper_wire::codec::Reader;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::request::RequestHeader;
+
+use crate::shard::Effects;
+use crate::shard::clients::Clients;
+use crate::shard::conn::{Conn, Phase};
+use crate::shard::counters::Counters;
+use crate::shard::input::keeper_write;
+
+impl Clients {
+    /// Whether this request must wait for room in the whole shard: any request when the throttle is on
+    /// (parity RT-50), otherwise only one that would travel to the replica.
+    pub fn is_full_for(&self, payload: &[u8]) -> bool {
+        if self.outstanding.is_throttled() {
+            return true;
+        }
+        self.outstanding.requests >= limits::MAILBOX_MESSAGES
+            && RequestHeader::decode(&mut Reader::new(payload)).is_ok_and(|RequestHeader { op, .. }| {
+                OpCode::from_i32(op).is_some_and(OpCode::goes_to_replica) || keeper_write(op).is_some()
+            })
+    }
+
+    pub fn stall(&mut self, counters: &mut Counters, conn: ConnId, since: Instant) {
+        let Some(c) = self.conns.get_mut(conn) else { return };
+        c.is_stalled = true;
+        c.queue.start_throttling(since);
+        self.stalled.push_back(conn);
+        counters.metrics.count(Counter::RequestThrottleWaitCount);
+    }
+
+    #[inline]
+    pub fn wants_input(&mut self, conn: ConnId) -> bool {
+        let wants = self.conns.get(conn).is_some_and(|c| self.may_read(c));
+        if !wants && let Some(c) = self.conns.get_mut(conn).filter(|c| c.is_reading && c.phase != Phase::Closing) {
+            c.is_reading = false;
+            self.paused.insert(conn.slot);
+        }
+        wants
+    }
+
+    /// Whether the driver may read more from the socket. If the whole shard has too many waiting requests, connections
+    /// that have some of them are not read (parity W-16). Requests that have been read already are still served.
+    /// Otherwise the replies to requests that came together would leave in several pieces.
+    pub fn may_read(&self, c: &Conn) -> bool {
+        self.may_take(c) && (c.queue.is_empty() || !self.outstanding.is_full())
+    }
+
+    /// Whether the next request may be taken from the bytes that have been read.
+    pub fn may_take(&self, c: &Conn) -> bool {
+        match c.phase {
+            Phase::Accepted => true,
+            Phase::Live => {
+                c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
+                    && c.queue.has_room(self.budget.queue_cost_max())
+                    && !(c.is_stalled || c.is_deferred || c.sliced.is_some())
+            }
+            Phase::Connecting { .. } | Phase::Asking(_) | Phase::Closing => false,
+        }
+    }
+
+    /// Counts the connection's memory again after its requests were served, and tells the driver if it may be read
+    /// again.
+    #[inline]
+    pub fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
+        let Some(c) = self.conns.get(conn) else { return };
+        let (may_read, is_reading) = (self.may_read(c), c.is_reading);
+        if c.needs_recount() {
+            self.conns.recount(conn);
+        }
+        if may_read == is_reading {
+            return;
+        }
+        if self.wants_input(conn)
+            && let Some(c) = self.conns.get_mut(conn)
+        {
+            c.is_reading = true;
+            self.paused.remove(&conn.slot);
+            out.resume.push(conn);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The statistics and metrics of a shard.
+
+use ringkeeper_state::mail::Sizes;
+use ringkeeper_state::mail::metrics::{Advanced, Counter, Metrics, Summary};
+use ringkeeper_wire::base::{ErrorCode, Now, Xid};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::opcode::OpCode;
+
+use super::console::ChangeInfo;
+use super::serve::RequestMeta;
+use super::slow::SlowReplies;
+
+#[derive(Default)]
+pub(super) struct Counters {
+    pub stats: ShardStats,
+    pub metrics: Metrics,
+    /// Answers of the replica that `stats` and `metrics` do not have yet. `None` between two batches.
+    replicated: Option<Answered>,
+}
+
+/// The counters that `srst` clears beside the metrics.
+#[derive(Debug, Default)]
+pub(super) struct ShardStats {
+    pub latency_ms: Summary,
+    pub received: u64,
+    pub sent: u64,
+    pub response_sizes: Sizes,
+    /// How many certificates were refused and TLS handshakes failed.
+    pub auth_failed: u64,
+    pub slow_replies: SlowReplies,
+    /// Samples for the console.
+    pub changes: Vec<ChangeInfo>,
+}
+
+/// Replies that are counted together: their requests have one operation and came at one time. Sizes are without the
+/// length word, as in ZooKeeper.
+#[derive(Clone, Copy)]
+pub(super) struct Answered {
+    pub last: RequestMeta,
+    pub count: u64,
+    have_failed: bool,
+    pub bytes: usize,
+    smallest: usize,
+    largest: usize,
+    last_bytes: usize,
+}
+
+impl Answered {
+    #[inline]
+    pub fn none(last: RequestMeta) -> Answered {
+        Answered { last, count: 0, have_failed: false, bytes: 0, smallest: usize::MAX, largest: 0, last_bytes: 0 }
+    }
+
+    /// `bytes` is the size of the reply's frame.
+    #[inline]
+    pub fn one(meta: &RequestMeta, bytes: usize, error: Option<ErrorCode>) -> Answered {
+        let mut answered = Answered { have_failed: error.is_some(), ..Answered::none(*meta) };
+        answered.add(meta.xid, bytes.saturating_sub(LENGTH_BYTES));
+        answered
+    }
+
+    #[inline]
+    fn is_like(&self, other: &Answered) -> bool {
+        (self.last.op, self.last.arrived, self.have_failed) == (other.last.op, other.last.arrived, other.have_failed)
+    }
+
+    #[inline]
+    pub fn add(&mut self, xid: Xid, bytes: usize) {
+        (self.last.xid, self.last_bytes) = (xid, bytes);
+        (self.smallest, self.largest) = (self.smallest.min(bytes), self.largest.max(bytes));
+        self.count += 1;
+        self.bytes += bytes;
+    }
+}
+
+impl Counters {
+    /// Adds one answer of the replica to the present run, or begins another run.
+    #[inline(always)]
+    pub fn add_replicated(&mut self, answered: Answered, now: Now) {
+        match &mut self.replicated {
+            Some(run) if run.is_like(&answered) => run.add(answered.last.xid, answered.bytes),
+            _ => {
+                self.count_replicated(now);
+                self.replicated = Some(answered);
+            }
+        }
+    }
+
+    #[inline(never)]
+    pub fn count_replicated(&mut self, now: Now) {
+        let Some(run) = self.replicated.take() else { return };
+        let waited_ms = now.mono.millis_since(run.last.arrived);
+        self.metrics.sample_many(Advanced::LocalWriteCommittedTimeMs, waited_ms, run.count);
+        self.metrics.sample_many(Advanced::WriteCommitprocTimeMs, waited_ms, run.count);
+        self.count_for_shard(&run, now);
+    }
+
+    #[inline(always)]
+    pub fn count_for_shard(&mut self, answered: &Answered, now: Now) {
+        let Answered { last: RequestMeta { op, arrived, .. }, count, .. } = *answered;
+        let latency_ms = now.mono.millis_since(arrived);
+        self.stats.sent += count;
+        self.stats.latency_ms.add_many(latency_ms, count);
+        self.stats.response_sizes.add_many(answered.smallest, answered.largest, answered.last_bytes);
+        self.metrics.count_by(Counter::ResponseBytes, answered.bytes as u64);
+        let latency =
+            if op.goes_to_replica() && op != OpCode::Sync { Advanced::Updatelatency } else { Advanced::Readlatency };
+        self.metrics.sample_many(latency, latency_ms, count);
+        if !answered.have_failed {
+            count_op(&mut self.metrics, op, count);
+        }
+    }
+}
+
+/// Counts operations in the metrics op_count_* (parity ME-57, ME-70).
+#[inline(always)]
+pub(super) fn count_op(metrics: &mut Metrics, op: OpCode, count: u64) {
+    metrics.count_by(Counter::OpCountTotal, count);
+    let counter = match op {
+        OpCode::AddWatch => Counter::OpCountAddWatch,
+        OpCode::Check => Counter::OpCountCheck,
+        OpCode::CheckWatches => Counter::OpCountCheckWatches,
+        OpCode::CloseSession => Counter::OpCountCloseSession,
+        OpCode::Create | OpCode::Create2 | OpCode::CreateTtl | OpCode::CreateContainer => Counter::OpCountCreate,
+        OpCode::CreateSession => Counter::OpCountCreateSession,
+        OpCode::Delete | OpCode::DeleteContainer => Counter::OpCountDelete,
+        OpCode::Exists => Counter::OpCountExists,
+        OpCode::GetAcl => Counter::OpCountGetAcl,
+        OpCode::GetAllChildrenNumber => Counter::OpCountGetAllChildrenNumber,
+        OpCode::GetChildren | OpCode::GetChildren2 => Counter::OpCountGetChildren,
+        OpCode::GetData => Counter::OpCountGetData,
+        OpCode::GetEphemerals => Counter::OpCountGetEphemerals,
+        OpCode::Multi => Counter::OpCountMulti,
+        OpCode::MultiRead => Counter::OpCountMultiRead,
+        OpCode::Ping => Counter::OpCountPing,
+        OpCode::Reconfig => Counter::OpCountReconfig,
+        OpCode::RemoveWatches => Counter::OpCountRemoveWatches,
+        OpCode::SetAcl => Counter::OpCountSetAcl,
+        OpCode::SetData => Counter::OpCountSetData,
+        OpCode::SetWatches | OpCode::SetWatches2 => Counter::OpCountSetWatches,
+        OpCode::Sync => Counter::OpCountSync,
+        OpCode::WhoAmI => Counter::OpCountWhoAmI,
+        OpCode::Error | OpCode::Auth | OpCode::Sasl => return,
+    };
+    metrics.count_by(counter, count);
+}

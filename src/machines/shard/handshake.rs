@@ -1,0 +1,182 @@
+//! The first bytes of a connection, up to the reply that grants or refuses its session.
+
+use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Extra};
+use ringkeeper_state::mail::{Connect, Service, ToReplica};
+use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId, limits};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::ConnectResponse;
+use ringkeeper_wire::codec::request::ConnectRequest;
+use ringkeeper_wire::codec::wide::Hello;
+use ringkeeper_wire::codec::{Malformed, frame};
+
+use super::barrier::Reads;
+use super::conn::{Phase, Replies};
+use super::counters::count_op;
+use super::handlers::HandshakeHandler;
+use super::liveness::ConnLease;
+use super::throttle::TokenBucket;
+use super::{Effects, Settings, budget, mark_dirty};
+
+/// Decides which handshakes go on to the replica.
+pub(super) struct Gate {
+    /// The clients that are accepted. A standalone server accepts all from the start, a member of an ensemble none
+    /// until its replica says so.
+    pub service: Service,
+    pub bucket: TokenBucket,
+}
+
+impl Gate {
+    pub fn new(settings: &Settings, now: Instant) -> Gate {
+        Gate {
+            service: if settings.serves_from_start { Service::Everybody } else { Service::Nobody },
+            bucket: TokenBucket::new(settings.connection_throttle, settings.shard_count, now),
+        }
+    }
+}
+
+impl HandshakeHandler<'_> {
+    /// The first bytes of a connection: a four-letter word, or the handshake. The bytes behind it wait for the answer.
+    pub fn on_first_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
+        if let Some(used) = self.words().maybe_word(conn, bytes, now, out) {
+            return used;
+        }
+        match Hello::of(bytes) {
+            Ok(Hello::Other) => {}
+            Ok(Hello::Incomplete) => return 0,
+            Ok(Hello::Wide(payload, used)) => {
+                self.counters.metrics.count_extra(Extra::WideConnections);
+                let Some(c) = self.clients.conns.get_mut(conn) else { return 0 };
+                c.may_lend = false; // Its replies are rewritten in the output.
+                c.extras.used().wide.get_or_insert_default().narrow(&bytes[used..], &mut c.input);
+                self.on_handshake(conn, &payload, now, out);
+                return bytes.len();
+            }
+            Err(Malformed(reason)) => {
+                self.clients.close_for_fault(conn, reason, now, out);
+                return 0;
+            }
+        }
+        match frame::cut(bytes, self.settings.frame_bytes_max.min(limits::HANDSHAKE_BYTES_MAX)) {
+            Ok(Some((payload, used))) => {
+                self.on_handshake(conn, payload, now, out);
+                used
+            }
+            Ok(None) => 0,
+            Err(_) => {
+                let reason = match bytes {
+                    [0x16, 0x03, ..] => {
+                        "it speaks TLS, which is for secureClientPort, or here with client.portUnification=true"
+                    }
+                    _ => "not a handshake",
+                };
+                self.clients.close_for_fault(conn, reason, now, out);
+                0
+            }
+        }
+    }
+
+    /// The first frame. A password is checked before anything else learns of the claim (parity UB-09).
+    fn on_handshake(&mut self, conn: ConnId, payload: &[u8], now: Now, out: &mut Effects) {
+        self.clients.budget.charge(budget::REQUEST + budget::bytes(payload.len()));
+        self.counters.stats.received += 1;
+        self.clients.conns.get_mut(conn).into_iter().for_each(|c| c.stats.received += 1);
+        let Ok(request) = ConnectRequest::decode(payload) else {
+            self.counters.metrics.count(Counter::UnsuccessfulHandshake);
+            return self.clients.close_for_fault(conn, "not a handshake", now, out);
+        };
+        if self.gate.service == Service::Nobody {
+            return self.liveness.turn_away(self.clients, conn, out);
+        }
+        let renews = request.session != SessionId::NONE;
+        let (is_admitted, deficit) = self.gate.bucket.admit(renews, now.mono);
+        self.counters.metrics.add(Basic::ConnectionTokenDeficit, deficit);
+        if !is_admitted {
+            self.counters.metrics.count(Counter::ConnectionRejected);
+            return self.clients.close_for_fault(conn, "connection throttle", now, out);
+        }
+        self.counters.metrics.count(Counter::ConnectionRequestCount);
+        if self.gate.service == Service::ReadOnly && request.read_only != Some(true) {
+            return self.liveness.turn_away(self.clients, conn, out);
+        }
+        let origin = self.clients.origin(conn);
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let old_client = request.read_only.is_none();
+        if renews {
+            self.counters.metrics.count(Counter::ConnectionRevalidateCount);
+            if !self.settings.passwords.opens(request.session, &request.password) {
+                return self.refuse_handshake(conn, old_client, out);
+            }
+        }
+        c.phase = Phase::Connecting { old_client };
+        c.lease = self.liveness.lease.map(|_| ConnLease::new(now.mono));
+        // The session is not used before it is granted. But if the connection ends, the replica must learn which
+        // session it wanted.
+        c.session = request.session;
+        out.mail.push(ToReplica::Connect(Connect {
+            origin,
+            session: request.session,
+            timeout_ms: request
+                .timeout_ms
+                .max(self.settings.session_timeout_min_ms)
+                .min(self.settings.session_timeout_max_ms),
+            last_zxid_seen: request.last_zxid_seen,
+        }));
+    }
+
+    /// The field of the handshake's answer that says whether this server is read-only, for clients that know it
+    /// (parity H-03, H-15).
+    pub(super) fn read_only_field(&self, old_client: bool) -> Option<bool> {
+        (!old_client).then_some(self.gate.service == Service::ReadOnly)
+    }
+
+    /// "Your session has expired": zeros everywhere, then the end (parity H-14).
+    pub fn refuse_handshake(&mut self, conn: ConnId, old_client: bool, out: &mut Effects) {
+        let read_only = self.read_only_field(old_client);
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        c.welcome(&ConnectResponse { timeout_ms: 0, session: SessionId::NONE, password: [0; 16], read_only });
+        c.stats.sent += 1;
+        self.counters.stats.sent += 1;
+        mark_dirty(c, out);
+        self.clients.close(conn, out);
+    }
+
+    pub fn on_granted(
+        &mut self,
+        conn: ConnId,
+        (session, timeout_ms): (SessionId, i32),
+        old_client: bool,
+        reads: Reads,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let applied = self.committed.applied;
+        let read_only = self.read_only_field(old_client);
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let is_new = c.session == SessionId::NONE;
+        c.phase = Phase::Live;
+        if reads != Reads::Local {
+            c.extras.used().reads = reads;
+        }
+        (c.session, c.timeout_ms) = (session, timeout_ms);
+        let password = self.settings.passwords.of(session);
+        c.welcome(&ConnectResponse { timeout_ms, session, password, read_only });
+        c.replies = Replies::Replicated;
+        let latency_ms = now.mono.millis_since(c.last_active);
+        c.last_active = now.mono;
+        self.counters.stats.sent += 1;
+        c.stats.sent += 1;
+        if is_new {
+            // A renewed session passes no transaction, so `cons` shows no operation for it.
+            c.stats.last_op = Some(OpCode::CreateSession);
+            c.stats.last_cxid = 0;
+            c.stats.last_zxid = applied.0;
+            c.stats.last_response_ms = now.mono.millis();
+            c.last_latency_ms = latency_ms as u32;
+            c.stats.latency_ms.add(latency_ms);
+            self.counters.stats.latency_ms.add(latency_ms);
+            self.counters.metrics.sample(Advanced::Updatelatency, latency_ms);
+            count_op(&mut self.counters.metrics, OpCode::CreateSession, 1);
+        }
+        mark_dirty(c, out);
+    }
+}

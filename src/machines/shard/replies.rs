@@ -1,0 +1,120 @@
+//! What follows every reply: statistics, budget and the output limit. Also replies that carry only an error.
+
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
+use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::reply;
+
+use super::conn::Replies;
+use super::counters::Answered;
+use super::handlers::ReplyHandler;
+use super::queue::Pending;
+use super::serve::RequestMeta;
+use super::{Effects, budget, mark_dirty};
+
+impl ReplyHandler<'_> {
+    /// Answers with an error, behind all earlier answers.
+    pub fn refuse(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        if c.queue.is_empty() {
+            self.answer_error(conn, xid, error, out);
+        } else {
+            c.queue.push(Pending::Refused { xid, error });
+            self.clients.outstanding.add(0);
+        }
+    }
+
+    pub fn answer_error(&mut self, conn: ConnId, xid: Xid, error: ErrorCode, out: &mut Effects) {
+        let zxid = self.committed.applied;
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        reply::reply(&mut c.output, xid, zxid, Some(error), |_| {});
+        c.stats.sent += 1;
+        self.counters.stats.sent += 1;
+        mark_dirty(c, out);
+    }
+
+    /// A reply that does not wait in the queue. Its zxid is 0, which clients ignore (parity X-05).
+    pub fn answer_now(&mut self, conn: ConnId, xid: Xid, error: Option<ErrorCode>, out: &mut Effects) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        reply::reply(&mut c.output, xid, Zxid::ZERO, error, |_| {});
+        c.stats.sent += 1;
+        self.counters.stats.sent += 1;
+        mark_dirty(c, out);
+    }
+
+    /// Updates the metrics after a request was answered. `bytes` is the size of the reply.
+    #[inline(always)]
+    pub fn finish_request(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.clients.budget.charge(budget::bytes(bytes.saturating_sub(LENGTH_BYTES)));
+        self.count_reply(conn, meta, bytes, error, now, out);
+    }
+
+    /// As [`ReplyHandler::finish_request`], for a reply whose bytes are charged slice by slice.
+    #[inline(always)]
+    pub fn count_reply(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.finish(conn, &Answered::one(meta, bytes, error), now, out);
+    }
+
+    /// Updates the metrics after some requests were answered, at least one.
+    #[inline(always)]
+    pub fn finish(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
+        self.counters.count_for_shard(answered, now);
+        self.count_for_conn(conn, answered, now, out);
+    }
+
+    /// As [`ReplyHandler::finish_request`], for an answer of the replica. The shard's own metrics get the answers of a batch
+    /// in runs, the last with [`Counters::count_replicated`].
+    #[inline(always)]
+    pub fn finish_replicated(
+        &mut self,
+        conn: ConnId,
+        meta: &RequestMeta,
+        bytes: usize,
+        error: Option<ErrorCode>,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let answered = Answered::one(meta, bytes, error);
+        self.clients.budget.charge(budget::bytes(answered.bytes));
+        self.counters.add_replicated(answered, now);
+        self.count_for_conn(conn, &answered, now, out);
+    }
+
+    #[inline(always)]
+    fn count_for_conn(&mut self, conn: ConnId, answered: &Answered, now: Now, out: &mut Effects) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let Answered { last: RequestMeta { xid, op, arrived }, count, .. } = *answered;
+        let latency_ms = now.mono.millis_since(arrived);
+        c.replies = c.replies.max(Replies::Local);
+        let stats = &mut c.stats;
+        stats.sent += count;
+        stats.bytes = stats.bytes.wrapping_add(answered.bytes as u64);
+        stats.last_op = Some(op);
+        if xid.0 >= 0 {
+            stats.last_cxid = xid.0;
+        }
+        stats.last_zxid = self.committed.applied.0;
+        stats.last_response_ms = now.mono.millis();
+        c.last_latency_ms = latency_ms as u32;
+        stats.latency_ms.add_many(latency_ms, count);
+        mark_dirty(c, out);
+        if c.output.len() > limits::CONN_OUTPUT_MAX_BYTES {
+            self.clients.abort_for_fault(conn, "client does not read its replies", now, out);
+        }
+    }
+}
