@@ -61,16 +61,21 @@ impl RestoreLimits {
 impl Replica {
     #[doc(hidden)]
     pub fn restore_limits(&self) -> RestoreLimits {
-        let (tree_bytes, indexes) = self.core.tree_limit();
-        RestoreLimits { tree_bytes, indexes, disk_bytes: self.core.backup_bytes_max()[1] }
+        let (tree_bytes, indexes) = self.core.capacity.limit();
+        RestoreLimits {
+            tree_bytes,
+            indexes,
+            disk_bytes: self.core.storage.backup_bytes_max(&self.core.sessions, &self.core.settings, &self.core.tree)
+                [1],
+        }
     }
 
     /// Purges for a backup of this length. Returns whether it fits already. Errors: it never will, and nothing is purged.
     #[doc(hidden)]
     pub fn make_room_for_backup(&mut self, bytes: u64, now: Now) -> Result<bool, String> {
         self.restore_limits().check_disk(bytes)?;
-        self.core.want_room(bytes, now);
-        Ok(bytes <= self.core.backup_bytes_max()[0])
+        self.core.storage.want_room(bytes, now);
+        Ok(bytes <= self.core.storage.backup_bytes_max(&self.core.sessions, &self.core.settings, &self.core.tree)[0])
     }
 
     /// The times that the driver keeps for the gauges of backups and of the history.
@@ -85,31 +90,32 @@ impl Replica {
         let ((state, ticket), core) = (self.freeze(), &mut self.core);
         // A snapshot gets its name when its zxid is in the journal. That of an epoch without a transaction never is,
         // and an observer may not log at all.
-        let is_for_disk = state.zxid == core.journal.last_appended() && core.snapshots.newest() < Some(state.zxid);
-        core.snapshots.is_asked_for |= is_for_disk;
+        let is_for_disk =
+            state.zxid == core.storage.journal.last_appended() && core.storage.snapshots.newest() < Some(state.zxid);
+        core.storage.snapshots.is_asked_for |= is_for_disk;
         (state, SnapshotTicket { is_for_disk, ..ticket })
     }
 
     /// As [`Replica::take_snapshot`], but nothing goes to disk: that needs no room, and holds up no sync of the journal.
     #[doc(hidden)]
     pub fn freeze(&self) -> (Frozen, SnapshotTicket) {
-        let (core, zxid) = (&self.core, self.core.last_proposed);
-        let ticket = SnapshotTicket { zxid, history: core.histories, is_for_disk: false };
-        (Frozen::new(&core.tree, core.sessions.iter(), zxid), ticket)
+        let (core, zxid) = (&self.core, self.core.zxids.proposed);
+        let ticket = SnapshotTicket { zxid, history: core.storage.histories, is_for_disk: false };
+        (Frozen::new(&core.tree, core.sessions.table.iter(), zxid), ticket)
     }
 
     /// `None` until the state is committed and on disk. Errors: why it never will be.
     pub fn snapshot_outcome(&self, ticket: SnapshotTicket) -> Option<Result<(), &'static str>> {
         let core = &self.core;
         let may_commit = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
-        let is_committed = core.last_committed >= ticket.zxid;
-        if core.histories != ticket.history || !core.past.is_same() || !(is_committed || may_commit) {
+        let is_committed = core.zxids.committed >= ticket.zxid;
+        if core.storage.histories != ticket.history || !core.storage.past.is_same() || !(is_committed || may_commit) {
             return Some(Err(
                 "The server has lost its leader, or was given other data, before the state was committed; try again",
             ));
         }
-        if ticket.is_for_disk && core.snapshots.newest() < Some(ticket.zxid) {
-            return (!core.snapshots.is_busy())
+        if ticket.is_for_disk && core.storage.snapshots.newest() < Some(ticket.zxid) {
+            return (!core.storage.snapshots.is_busy())
                 .then_some(Err("The snapshot could not be written to dataDir; the server's log says why"));
         }
         is_committed.then_some(Ok(()))
@@ -118,7 +124,7 @@ impl Replica {
     /// The journal's identity, the segment that `zxid` is in if it is anywhere, and all later ones.
     #[doc(hidden)]
     pub fn journal_from(&self, zxid: Zxid) -> (u64, Vec<ringkeeper_state::journal::SegmentId>) {
-        (self.core.journal.identity(), self.core.journal.segments_from(zxid))
+        (self.core.storage.journal.identity(), self.core.storage.journal.segments_from(zxid))
     }
 
     /// Errors: why this server cannot restore now, and what to do.
@@ -126,7 +132,7 @@ impl Replica {
         if self.core.restore.is_under_way() {
             return Err("Another restore is under way");
         }
-        match self.member.as_ref().map_or(self.core.has_landed, |member| member.orders()) {
+        match self.member.as_ref().map_or(self.core.storage.has_landed, |member| member.orders()) {
             true => Ok(()),
             false => {
                 Err("Send the snapshot to the leader only, which gives it to all members; the command leader names it")

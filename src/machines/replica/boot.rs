@@ -13,7 +13,7 @@ use super::recovery::{
     BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, ProgressNote, Rebuilt, State, check_epochs,
     doubtful_epochs, rebuild, tree_rules, verify_epochs, verify_journal,
 };
-use super::{Effects, Replica, Settings};
+use super::{AllSettings, Effects, Replica, Settings};
 
 /// A replica that has read its data, and the facts that its driver needs to go on.
 pub struct Booted {
@@ -28,6 +28,17 @@ pub struct Booted {
     /// nothing, and does not vote with this "history" until a leader has given it one; then the unreadable files are
     /// set aside.
     pub damaged: Option<String>,
+}
+
+/// As [`boot`], which leaves the settings beyond [`Settings`] at their defaults.
+pub fn boot_with(media: &dyn BootMedia, settings: &AllSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
+    let mut booted = boot(media, settings.base.clone(), seed, now)?;
+    booted.replica.take_live_settings(settings);
+    if let Some(member) = &mut booted.replica.member {
+        member.election_hold.hold_ms = settings.election_hold_ms;
+        member.false_alarms.configured_ms = settings.leader_timeout_ms;
+    }
+    Ok(booted)
 }
 
 /// Rebuilds a replica from `media`, or starts an empty one if there is nothing.
@@ -62,19 +73,23 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     let ensemble = settings.ensemble.take();
     let mut core =
         Core::new(state, position, settings, SnapshotsOnDisk { kept, loaded: snapshot }, unreadable, seed, now);
-    core.snapshots.on_replayed(replayed, recent.replayed_bytes);
+    core.storage.snapshots.on_replayed(replayed, recent.replayed_bytes);
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
         Member::start(settings, epochs, recent.records.into(), snapshot_count, seed, turn)
     });
     if damaged.is_some() {
-        core.journal.restart(Zxid::ZERO);
+        core.storage.journal.restart(Zxid::ZERO);
     } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.has_history()) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
-        core.start_snapshot(member.as_ref().map_or(Epoch::ZERO, |member| member.current_epoch()), now, &mut effects);
+        core.disk().start_snapshot(
+            member.as_ref().map_or(Epoch::ZERO, |member| member.current_epoch()),
+            now,
+            &mut effects,
+        );
     }
-    core.write_next(now, &mut effects);
+    core.disk().write_next(now, &mut effects);
     Ok(Booted { replica: Replica { core, member }, effects, replayed, torn, damaged })
 }
 

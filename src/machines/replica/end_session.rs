@@ -29,7 +29,7 @@ impl Replica {
     pub fn end_session(&mut self, session: SessionId, by: &AuthIds, now: Now, out: &mut Effects) -> Ending {
         let core = &mut self.core;
         match &mut self.member {
-            _ if core.failed || core.restore.is_under_way() => Ending::NotNow,
+            _ if core.storage.failed || core.restore.is_under_way() => Ending::NotNow,
             Some(member) => member.on_end_session(session, by, &mut Turn { core, now, out }),
             None if core.service() == Service::Nobody => Ending::NotNow,
             None => {
@@ -45,21 +45,21 @@ impl Replica {
     /// Whether the ensemble has this session, with all proposals. `None`: this server has no leader.
     #[doc(hidden)]
     pub fn has_session(&self, session: SessionId) -> Option<bool> {
-        self.is_serving().then(|| self.core.sessions.contains(session))
+        self.is_serving().then(|| self.core.sessions.table.contains(session))
     }
 
     /// Whether the session's end is committed. The caller keeps `gone_by` from one call to the next: the first zxid at
     /// which the session was seen to be gone. A new leader may bring it back.
     #[doc(hidden)]
     pub fn has_session_ended(&self, session: SessionId, gone_by: &mut Option<Zxid>) -> bool {
-        *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.last_proposed));
-        gone_by.is_some_and(|zxid| zxid <= self.core.last_committed)
+        *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.zxids.proposed));
+        gone_by.is_some_and(|zxid| zxid <= self.core.zxids.committed)
     }
 }
 
 impl Core {
     pub fn ending_of(&self, session: SessionId) -> Ending {
-        match self.sessions.contains(session) {
+        match self.sessions.table.contains(session) {
             true => Ending::Begun { ephemerals: self.tree.ephemeral_count_of(session) },
             false => Ending::Unknown,
         }
@@ -68,6 +68,6 @@ impl Core {
     /// Ends a session for somebody who is not on its connection to this server. That connection is closed.
     pub fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
         self.end_session(session, cxid, AnswerKind::Hangup, now);
-        self.writers.on_ordered(session, self.last_proposed, ids, &self.settings.rules.auth);
+        self.writers.on_ordered(session, self.zxids.proposed, ids, &self.settings.rules.auth);
     }
 }

@@ -3,12 +3,28 @@
 use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_wire::base::{Now, Zxid};
 
-use super::{Effects, Replica};
+use super::{Effects, Replica, TreeLimit};
 
 #[doc(hidden)]
 impl Replica {
     /// Has no effect: sabotages are in the simulated driver.
     pub fn sabotage(&mut self, _: (bool, bool)) {}
+
+    pub fn limit_tree(&mut self, limit: TreeLimit) {
+        self.set_tree_limit(limit);
+    }
+
+    pub fn purge_when_full(&mut self, is_allowed: bool) {
+        self.core.storage.snapshots.space.keeps_files = !is_allowed;
+    }
+
+    pub fn hold_clients_for(&mut self, hold_ms: u64) {
+        self.member.iter_mut().for_each(|member| member.election_hold.hold_ms = hold_ms);
+    }
+
+    pub fn snapshot_by_bytes(&mut self, is_on: bool) {
+        self.core.storage.snapshots.waits_for_bytes = is_on;
+    }
 
     pub fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut Effects) {
         self.on_disk(DiskNews::Landed(batch), now, out);
@@ -19,14 +35,14 @@ impl Replica {
     }
 
     pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
-        self.core.on_disk_failed(what, out);
+        self.core.disk().on_disk_failed(what, out);
     }
 
     pub fn on_snapshot_ready(&mut self, out: &mut Effects) {
-        self.core.on_snapshot_ready(out);
+        self.core.disk().on_snapshot_ready(out);
     }
 
     pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
-        self.core.on_snapshot_written(zxid, now);
+        self.core.disk().on_snapshot_written(zxid, now);
     }
 }

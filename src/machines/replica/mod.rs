@@ -35,7 +35,7 @@ use core::Core;
 pub use core::{RecoveryPoints, StartTimes, TreeLimit};
 
 pub use backup::{RestoreLimits, SnapshotTicket};
-pub use boot::{Booted, boot};
+pub use boot::{Booted, boot, boot_with};
 pub use effects::{Effects, Halt, Reload};
 pub use end_session::Ending;
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
@@ -56,7 +56,7 @@ use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_zab::card::Key;
 use room::{Room, RoomNews, RoomOrder};
-pub use settings::{ReaperSettings, Settings, SnapshotSettings};
+pub use settings::{AllSettings, ReaperSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.
 const STANDALONE: &str = "a lone server has no peers";
@@ -93,7 +93,7 @@ impl Replica {
     /// The mail of this turn has been ordered by `now`. A turn has only one time, so the replica cannot measure that
     /// itself. A driver need not call it.
     pub fn on_ordered(&mut self, now: Instant) {
-        self.core.telemetry.slow.validated.reach(self.core.last_proposed, now);
+        self.core.telemetry.slow.validated.reach(self.core.zxids.proposed, now);
     }
 
     /// The last slow requests of this server's clients, oldest first.
@@ -106,13 +106,24 @@ impl Replica {
         self.core.retune(settings, now);
     }
 
-    /// From now on the writes that this server orders keep the tree within `limit`. The transactions kept for learners
-    /// get a quarter of that.
+    /// As [`Replica::retune`], with the settings that [`Settings`] lacks.
     #[doc(hidden)]
-    pub fn limit_tree(&mut self, limit: TreeLimit) {
-        self.core.limit_tree(limit);
+    pub fn retune_all(&mut self, settings: AllSettings, now: Now) {
+        self.take_live_settings(&settings);
+        self.retune(settings.base, now);
+    }
+
+    fn take_live_settings(&mut self, settings: &AllSettings) {
+        self.set_tree_limit(settings.tree_limit);
+        self.core.storage.snapshots.space.keeps_files = !settings.purges_when_full;
+        self.core.storage.snapshots.waits_for_bytes = settings.snapshots_by_bytes;
+        self.spare_history(settings.spares_history);
+    }
+
+    fn set_tree_limit(&mut self, limit: TreeLimit) {
+        self.core.capacity.set_limit(&self.core.settings, limit);
         if let Some(member) = &mut self.member {
-            member.limit_history(limit.bytes / 4);
+            member.limit_committed_log(limit.bytes / 4);
         }
     }
 
@@ -126,8 +137,8 @@ impl Replica {
 
     /// Time passes; called every [`Replica::TICK_MS`] or so.
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
-        self.core.warn_of_tree_size(now);
-        self.core.writers.renew_when_due(self.core.last_proposed, self.core.sessions.len(), now.mono);
+        self.core.capacity.warn_of_tree_size(&self.core.tree, now);
+        self.core.writers.renew_when_due(self.core.zxids.proposed, self.core.sessions.table.len(), now.mono);
         match &mut self.member {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),
@@ -148,47 +159,22 @@ impl Replica {
     /// call the server knows nothing of free space.
     #[doc(hidden)]
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
-        self.core.begin_with_room(room, now, boot);
-        self.core.write_next(now, boot);
-    }
-
-    /// Whether files are deleted when the disk is short of space (`ringkeeper.purgeWhenFull`).
-    #[doc(hidden)]
-    pub fn purge_when_full(&mut self, is_allowed: bool) {
-        self.core.snapshots.space.keeps_files = !is_allowed;
-    }
-
-    /// How long a member keeps its clients while a leader is elected (`ringkeeper.electionHoldMs`).
-    #[doc(hidden)]
-    pub fn hold_clients_for(&mut self, hold_ms: u64) {
-        self.member.iter_mut().for_each(|member| member.election_hold.hold_ms = hold_ms);
-    }
-
-    /// `ringkeeper.leaderTimeoutMs`.
-    #[doc(hidden)]
-    pub fn set_leader_timeout(&mut self, timeout_ms: u64) {
-        self.member.iter_mut().for_each(|member| member.false_alarms.configured_ms = timeout_ms);
-    }
-
-    /// Whether a snapshot also waits until the journal has grown by about the size of the last one, as it does unless
-    /// `snapCount` is set.
-    #[doc(hidden)]
-    pub fn snapshot_by_bytes(&mut self, is_on: bool) {
-        self.core.snapshots.waits_for_bytes = is_on;
+        self.core.disk().begin_with_room(room, now, boot);
+        self.core.disk().write_next(now, boot);
     }
 
     /// The next order about free space, to be carried out behind the disk effects so far.
     #[doc(hidden)]
     pub fn take_room_order(&mut self) -> Option<RoomOrder> {
-        self.core.snapshots.space.take_order()
+        self.core.storage.snapshots.space.take_order()
     }
 
     #[doc(hidden)]
     pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {
             None => {
-                self.core.on_room(news, now);
-                self.core.manage_standalone_space(now, out);
+                self.core.disk().on_room(news, now);
+                self.core.disk().manage_standalone_space(now, out);
             }
             Some(member) => member.on_room(news, &mut Turn { core: &mut self.core, now, out }),
         }
@@ -230,8 +216,8 @@ impl Replica {
     /// The progress that is on disk now, for the driver to note beside the data. `None`: the last note stands.
     #[doc(hidden)]
     pub fn note(&self) -> Option<ProgressNote> {
-        let note = self.core.journal_note()?;
-        let Some(member) = self.member.as_ref().filter(|_| !self.core.is_damaged()) else { return Some(note) };
+        let note = self.core.storage.journal_note()?;
+        let Some(member) = self.member.as_ref().filter(|_| !self.core.storage.is_damaged()) else { return Some(note) };
         let (accepted, current) = member.epochs.on_disk()?;
         Some(ProgressNote { accepted: accepted.0, current: current.0, ..note })
     }
@@ -276,7 +262,7 @@ impl Replica {
     /// the second half.
     #[doc(hidden)]
     pub fn reload_order(&self, what: Reload) -> ReloadOrder {
-        self.core.reload_order(what)
+        self.core.storage.reload_order(&self.core.settings, what)
     }
 
     #[doc(hidden)]
@@ -300,12 +286,12 @@ impl Replica {
 
     /// The driver's facts about the host; every later report shows them.
     pub fn on_host(&mut self, facts: HostFacts) {
-        self.core.on_host(facts);
+        self.core.telemetry.on_host(facts);
     }
 
     /// The replica's part of a survey that the driver gathers itself.
     pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
-        self.core.apply_survey(kind);
+        self.core.telemetry.apply_survey(kind);
         self.member.iter_mut().for_each(|member| member.apply_survey(kind));
         match &self.member {
             None => self.core.report(kind, now),
@@ -328,14 +314,14 @@ impl Replica {
 
     /// How long the start took; its driver measured it.
     pub fn on_started(&mut self, times: &StartTimes) {
-        self.core.on_started(times);
+        self.core.telemetry.on_started(times);
     }
 
     /// May clients be let in? Not before the first batch of this start has landed: what recovery read may come from a
     /// page cache that was never synced, and a server whose disk cannot be written must not answer at all. A member
     /// decides itself whom it serves.
     pub fn may_serve(&self) -> bool {
-        (self.core.has_landed || self.member.is_some()) && !self.core.failed
+        (self.core.storage.has_landed || self.member.is_some()) && !self.core.storage.failed
     }
 
     /// Whether others follow this server, or are about to: their acknowledgements may commit before its own disk has
@@ -360,27 +346,27 @@ impl Replica {
     }
 
     pub fn last_committed(&self) -> Zxid {
-        self.core.last_committed
+        self.core.zxids.committed
     }
 
     /// The tree holds everything up to here, durable or not.
     pub fn last_proposed(&self) -> Zxid {
-        self.core.last_proposed
+        self.core.zxids.proposed
     }
 
     /// The last zxid that was handed to the journal.
     pub fn last_logged(&self) -> Zxid {
-        self.core.journal.last_appended()
+        self.core.storage.journal.last_appended()
     }
 
     /// Everything up to here is durable. After an empty or damaged start, [`Zxid::ZERO`].
     pub fn last_durable(&self) -> Zxid {
-        self.core.journal.last_durable()
+        self.core.storage.journal.last_durable()
     }
 
     /// Every live session with its timeout in milliseconds, by id.
     pub fn live_sessions(&self) -> Vec<(SessionId, i32)> {
-        let mut sessions: Vec<_> = self.core.sessions.iter().collect();
+        let mut sessions: Vec<_> = self.core.sessions.table.iter().collect();
         sessions.sort_unstable();
         sessions
     }

@@ -4,7 +4,27 @@ use ringkeeper_state::prep::Rules;
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::{HashSecret, limits};
 
-use super::EnsembleSettings;
+use super::{EnsembleSettings, TreeLimit};
+
+/// Every setting of a replica. A driver builds it field by field, so the compiler finds a setting that is forgotten.
+///
+/// New settings go here: [`Settings`] is released, and cannot grow.
+#[derive(Clone, Debug)]
+pub struct AllSettings {
+    pub base: Settings,
+    /// The transactions kept for learners get a quarter of it.
+    pub tree_limit: TreeLimit,
+    /// `ringkeeper.purgeWhenFull`.
+    pub purges_when_full: bool,
+    /// A snapshot also waits until the journal has grown by about the size of the last one: `snapCount` is not set.
+    pub snapshots_by_bytes: bool,
+    /// See [`Replica::spare_history`](super::Replica::spare_history).
+    pub spares_history: bool,
+    /// `ringkeeper.electionHoldMs`.
+    pub election_hold_ms: u64,
+    /// `ringkeeper.leaderTimeoutMs`.
+    pub leader_timeout_ms: u64,
+}
 
 #[derive(Clone, Debug)]
 pub struct Settings {

@@ -68,30 +68,30 @@ impl BootMedia for MemoryDisk {
 impl Replica {
     /// Whether everything that was appended is on disk.
     pub fn is_drained(&self) -> bool {
-        self.core.journal.is_idle()
+        self.core.storage.journal.is_idle()
     }
 
     /// Makes `state` this server's history, in memory at once, on disk in good time.
     pub fn rebase(&mut self, state: State, now: Now, out: &mut Effects) {
         self.core.replace(state, out);
         self.core.reset_shards(out);
-        self.core.publish(0, now, out);
+        self.core.disk().publish(0, now, out);
     }
 
     /// A batch has landed: finishes the [`Replica::rebase`] if it has waited for that one.
     pub fn finish_rebase(&mut self, out: &mut Effects) {
-        self.core.finish_replacement(out);
+        self.core.storage.finish_replacement(out);
     }
 
     /// Whether the history of [`Replica::rebase`] is on disk for good.
     pub fn rebase_is_durable(&self) -> bool {
-        self.core.past.is_same() && !self.core.is_damaged()
+        self.core.storage.past.is_same() && !self.core.storage.is_damaged()
     }
 
     /// Gives the rebase up. Returns false if it is too late: the new history is getting its name, or has it.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
-        self.core.give_up_publishing(out);
-        matches!(self.core.past, core::HistoryState::Apart)
+        self.core.disk().give_up_publishing(out);
+        matches!(self.core.storage.past, core::HistoryState::Apart)
     }
 
     /// Takes over in memory what the disk holds.

@@ -11,7 +11,7 @@ impl Replica {
     pub fn note_writers(&mut self, now: Now) {
         self.core.writers.switch_on();
         if self.member.is_none() {
-            self.core.writers.begin(Source::Ordering, self.core.last_proposed, now.mono);
+            self.core.writers.begin(Source::Ordering, self.core.zxids.proposed, now.mono);
         }
     }
 
@@ -30,6 +30,6 @@ impl Replica {
 
     /// In an ensemble no zxid is given twice. A standalone server gives those anew that a crash has kept from its disk.
     fn last_settled(&self) -> Zxid {
-        if self.member.is_some() { self.core.last_proposed } else { self.core.last_committed }
+        if self.member.is_some() { self.core.zxids.proposed } else { self.core.zxids.committed }
     }
 }

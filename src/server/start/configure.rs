@@ -118,9 +118,9 @@ fn boot_and_serve(
             }
             let read = || boot(dirs, found, config, kerberos.as_deref(), shard_count, now);
             let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
-            match history::start(config, &machines, &effective) {
-                Ok(()) => booted.replica.spare_history(config.history_bounds().is_on()),
-                Err(error) => tracing::warn!(code = "RK1302", %error, "no thread for it: the purge spares no history"),
+            if let Err(error) = history::start(config, &machines, &effective) {
+                tracing::warn!(code = "RK1302", %error, "cannot start the history's thread: the purge spares no history");
+                booted.replica.spare_history(false);
             }
             // The first client may come before the first tick.
             booted.replica.on_host(first.facts());
@@ -221,13 +221,13 @@ fn boot(
     now: Now,
 ) -> Result<Booted<Shard, Replica>, String> {
     let mut settings = replica_settings(config, shard_count);
-    if let Some(ensemble) = &mut settings.ensemble
+    if let Some(ensemble) = &mut settings.base.ensemble
         && dirs.take_initialize()?
     {
         ensemble.empty_disk = EmptyDisk::IsNew;
     }
     let label = if config.ensemble.is_some() { dirs.label()? } else { identity::read_for_standalone(dirs)? };
-    if let Some(ensemble) = settings.ensemble.as_mut().filter(|_| found.is_not_new()) {
+    if let Some(ensemble) = settings.base.ensemble.as_mut().filter(|_| found.is_not_new()) {
         ensemble.empty_disk = EmptyDisk::IsNotNew;
     }
     found.record();
@@ -240,14 +240,9 @@ fn boot(
         snapshot_read: Cell::new(false),
         snapshot_done: Cell::new(None),
     };
-    let mut booted = replica::boot(&media, settings, random::seed(), now).map_err(|error| error.to_string())?;
+    let mut booted = replica::boot_with(&media, &settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::adopt(dirs, label, &mut booted)?;
-    booted.replica.limit_tree(tree_limit(config));
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
-    booted.replica.purge_when_full(config.journal.purge_when_full);
-    booted.replica.hold_clients_for(config.election_hold_ms());
-    booted.replica.set_leader_timeout(config.leader_timeout_ms());
-    booted.replica.snapshot_by_bytes(config.snapshots_by_bytes());
     booted.replica.begin_with_room(
         SpaceMeter::new(dirs.clone()).carry_out(Default::default()),
         now,
@@ -363,7 +358,19 @@ fn auth_rules(auth: &AuthConfig) -> AuthRules {
     }
 }
 
-pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Settings {
+pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::AllSettings {
+    replica::AllSettings {
+        base: base_settings(config, shard_count),
+        tree_limit: tree_limit(config),
+        purges_when_full: config.journal.purge_when_full,
+        snapshots_by_bytes: config.snapshots_by_bytes(),
+        spares_history: config.history_bounds().is_on(),
+        election_hold_ms: config.election_hold_ms(),
+        leader_timeout_ms: config.leader_timeout_ms(),
+    }
+}
+
+fn base_settings(config: &Config, shard_count: u16) -> replica::Settings {
     let (journal, znode) = (&config.journal, &config.znode);
     let never_used_ms = znode.container_max_never_used_interval_ms;
     replica::Settings {
@@ -403,7 +410,7 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Se
     }
 }
 
-pub(super) fn tree_limit(config: &Config) -> TreeLimit {
+fn tree_limit(config: &Config) -> TreeLimit {
     let bytes = config.znode.tree_memory_bytes;
     TreeLimit { bytes: if bytes == 0 { u64::MAX } else { bytes }, error: config.znode.tree_full_error }
 }

@@ -8,7 +8,7 @@ use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request};
 use ringkeeper_console::Effective;
 use ringkeeper_console::control::{Machines, Unanswered};
 
-use super::configure::{replica_settings, shard_settings, tree_limit};
+use super::configure::{replica_settings, shard_settings};
 use super::host::Board;
 use super::signals::Hangups;
 use crate::clients::accept::ConnectionLimits;
@@ -92,16 +92,8 @@ impl Reloader {
     async fn hand_out(&self, config: &Config) -> Result<(), Unanswered> {
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
-        let spares = config.history_bounds().is_on();
-        self.machines.replica(move |replica, _, _| replica.spare_history(spares)).await?;
         let settings = replica_settings(config, self.shard_count);
-        self.machines.replica(move |replica, now, _| replica.retune(settings, now)).await?;
-        let limit = tree_limit(config);
-        self.machines.replica(move |replica, _, _| replica.limit_tree(limit)).await?;
-        let purges = config.journal.purge_when_full;
-        self.machines.replica(move |replica, _, _| replica.purge_when_full(purges)).await?;
-        let by_bytes = config.snapshots_by_bytes();
-        self.machines.replica(move |replica, _, _| replica.snapshot_by_bytes(by_bytes)).await?;
+        self.machines.replica(move |replica, now, _| replica.retune_all(settings, now)).await?;
         self.admission.retune(config);
         self.board.retune(config);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);

@@ -1,9 +1,9 @@
 //! Starts and stops members.
 
-use ringkeeper_machines::replica::EmptyDisk;
+use ringkeeper_machines::replica::{EmptyDisk, AllSettings, TreeLimit};
 use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::base::{Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
@@ -28,9 +28,6 @@ impl<M: Machine> Cluster<M> {
             Err(error) => return self.refused(member, &error),
         };
         self.show_room(member, &mut booted);
-        if let (0, Some(timeout_ms), Some(replica)) = (member, self.plan.leader_timeout_ms, booted.machine.replica()) {
-            replica.set_leader_timeout(timeout_ms);
-        }
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;
@@ -89,12 +86,19 @@ impl<M: Machine> Cluster<M> {
             } else {
                 EmptyDisk::IsNew
             },
-            settings,
-            tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
-                true => ringkeeper_machines::replica::TreeLimit::NONE,
-                false => self.plan.tree_limit(member),
+            settings: AllSettings {
+                base: settings,
+                tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
+                    true => TreeLimit::NONE,
+                    false => self.plan.tree_limit(member),
+                },
+                purges_when_full: !self.is_sabotaged(Sabotage::NeverPurges),
+                snapshots_by_bytes: self.plan.snapshots_by_bytes,
+                // Until `tend_history` runs, nothing would answer the purge.
+                spares_history: false,
+                election_hold_ms: limits::ELECTION_HOLD_MS,
+                leader_timeout_ms: self.plan.leader_timeout_ms.filter(|_| member == 0).unwrap_or(limits::LEADER_TIMEOUT_MS),
             },
-            snapshots_by_bytes: self.plan.snapshots_by_bytes,
             seed,
             disk,
             epochs: &this.epochs,

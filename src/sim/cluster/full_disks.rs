@@ -59,8 +59,8 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn show_room(&self, member: usize, booted: &mut Booted<M>) {
-        let (now, purges) = (self.members[member].clock.now(self.now), !self.is_sabotaged(Sabotage::NeverPurges));
-        booted.machine.begin_with_room(self.measured_room(member), purges, now, &mut booted.effects);
+        let now = self.members[member].clock.now(self.now);
+        booted.machine.begin_with_room(self.measured_room(member), now, &mut booted.effects);
     }
 
     pub(super) fn take_room_order(&mut self, member: usize) {

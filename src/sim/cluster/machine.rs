@@ -23,9 +23,7 @@ use crate::disk::{Disk, Media};
 pub struct Start<'a> {
     /// How the member votes if its disk is empty.
     pub empty_disk: EmptyDisk,
-    pub settings: replica::Settings,
-    pub(crate) tree_limit: replica::TreeLimit,
-    pub(crate) snapshots_by_bytes: bool,
+    pub settings: replica::AllSettings,
     pub seed: u64,
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
@@ -91,7 +89,7 @@ pub trait Machine: Sized {
     fn on_tick(&mut self, now: Now, out: &mut Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
     /// `purges`: whether files go when the disk is short of room.
-    fn begin_with_room(&mut self, _: Room, _purges: bool, _: Now, _: &mut Effects) {}
+    fn begin_with_room(&mut self, _: Room, _: Now, _: &mut Effects) {}
     fn wants_room_measured(&mut self) -> bool {
         false
     }
@@ -159,17 +157,14 @@ impl Machine for Replica {
     fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Replica>, String> {
         let media = MemberMedia { disk: start.disk, epochs: start.epochs };
         let mut settings = start.settings.clone();
-        if let Some(ensemble) = &mut settings.ensemble {
+        if let Some(ensemble) = &mut settings.base.ensemble {
             ensemble.empty_disk = start.empty_disk;
             if let (Some(reconfig), Some(lists)) = (&mut ensemble.reconfig, start.epochs.lists.clone()) {
                 ensemble.observer = lists.views.active.is_observer(ensemble.me);
                 (ensemble.view, reconfig.offered, reconfig.own) = (lists.views.active, lists.views.next, lists.own);
             }
         }
-        let mut booted =
-            replica::boot(&media as &dyn BootMedia, settings, start.seed, now).map_err(|error| error.to_string())?;
-        booted.replica.limit_tree(start.tree_limit);
-        booted.replica.snapshot_by_bytes(start.snapshots_by_bytes);
+        let booted = replica::boot_with(&media as &dyn BootMedia, &settings, start.seed, now).map_err(|error| error.to_string())?;
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
         let report = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);
@@ -254,8 +249,7 @@ impl Machine for Replica {
         Replica::on_peer(self, news, now, out);
     }
 
-    fn begin_with_room(&mut self, room: Room, purges: bool, now: Now, boot: &mut Effects) {
-        self.purge_when_full(purges);
+    fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         Replica::begin_with_room(self, room, now, boot);
     }
 

@@ -5,12 +5,12 @@ use ringkeeper_state::mail::{Answer, AnswerKind, Audited, AuditedWrite, Entry, S
 use ringkeeper_state::tree::Change;
 use ringkeeper_wire::base::{Origin, Zxid};
 
-use super::Core;
+use super::waiting::ReleaseQueue;
 use crate::replica::Effects;
 
-impl Core {
+impl ReleaseQueue {
     /// Keeps a request and its answer for the audit log. Requests of other servers' clients are in those servers' logs.
-    pub fn note(&mut self, submit: &Submit, zxid: Zxid, answer: &Answer) {
+    pub fn note_for_audit(&mut self, submit: &Submit, zxid: Zxid, answer: &Answer) {
         let AnswerKind::Reply { error, body, .. } = &answer.kind else { return };
         if submit.origin == Origin::ELSEWHERE || !submit.op.is_audited() {
             return;
@@ -23,13 +23,13 @@ impl Core {
             error: *error,
             body: body.clone(),
         };
-        self.waiting.push_audit_record(zxid, record);
+        self.push_audit_record(zxid, record);
     }
 
     /// Hands the audit records of these committed entries to the driver.
     pub fn release_audit(&mut self, entries: &[Entry], out: &mut Effects) {
         for entry in entries {
-            while let Some(record) = self.waiting.take_audit_record(entry.zxid) {
+            while let Some(record) = self.take_audit_record(entry.zxid) {
                 out.audit.push(Audited::Deed(record));
             }
             let Some(Change::SessionClosed { session }) = entry.changes.last() else { continue };

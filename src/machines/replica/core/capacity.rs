@@ -8,7 +8,8 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{ErrorCode, Now, SessionId, Throttle, Xid};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
-use super::Core;
+use super::Zxids;
+use crate::replica::Settings;
 
 /// From this part of the limit on, the log warns.
 const WARN_PERCENT: u64 = 80;
@@ -53,56 +54,60 @@ impl Capacity {
             refused_log: Throttle::new(1, REFUSED_AGAIN_MS),
         }
     }
-}
 
-impl Core {
-    pub fn limit_tree(&mut self, limit: TreeLimit) {
-        let capacity = &mut self.capacity;
-        let growth_max = Tree::growth_max(self.settings.record_bytes_max, capacity.indexes);
-        (capacity.limit, capacity.always_fits_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
+    pub fn set_limit(&mut self, settings: &Settings, limit: TreeLimit) {
+        let growth_max = Tree::growth_max(settings.record_bytes_max, self.indexes);
+        (self.limit, self.always_fits_bytes) = (limit, limit.bytes.saturating_sub(growth_max));
     }
 
     /// The limit for the tree's weight, and the number of indexes that count in it.
-    pub fn tree_limit(&self) -> (u64, u64) {
-        (self.capacity.limit.bytes, self.capacity.indexes)
+    pub fn limit(&self) -> (u64, u64) {
+        (self.limit.bytes, self.indexes)
     }
 
     #[inline]
-    pub(super) fn weight(&self) -> u64 {
-        self.tree.weight(self.capacity.indexes)
+    pub(super) fn weight(&self, tree: &Tree) -> u64 {
+        tree.weight(self.indexes)
     }
 
     /// The limit for the weight after the next write. A tree that is too heavy already may stay so.
     #[inline]
-    pub(super) fn weight_max(&self) -> u64 {
-        self.weight().max(self.capacity.limit.bytes)
+    pub(super) fn weight_max(&self, tree: &Tree) -> u64 {
+        self.weight(tree).max(self.limit.bytes)
     }
 
     /// Whether the tree has room for a single operation that has passed validation.
     #[inline]
-    pub(super) fn has_room_for(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
-        self.weight() <= self.capacity.always_fits_bytes || self.fits_on_trial(txn, session, now)
+    pub(super) fn has_room_for(
+        &mut self,
+        tree: &mut Tree,
+        zxids: &Zxids,
+        txn: &Txn<'_>,
+        session: SessionId,
+        now: Now,
+    ) -> bool {
+        self.weight(tree) <= self.always_fits_bytes || self.fits_on_trial(tree, zxids, txn, session, now)
     }
 
     #[cold]
-    fn fits_on_trial(&mut self, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
+    fn fits_on_trial(&mut self, tree: &mut Tree, zxids: &Zxids, txn: &Txn<'_>, session: SessionId, now: Now) -> bool {
         if matches!(txn, Txn::Delete { .. }) {
             return true;
         }
-        let weight_max = self.weight_max();
-        let header = TxnHeader { session, cxid: Xid::default(), zxid: self.last_proposed.next(), time: now.wall };
-        self.tree.savepoint();
+        let weight_max = self.weight_max(tree);
+        let header = TxnHeader { session, cxid: Xid::default(), zxid: zxids.proposed.next(), time: now.wall };
+        tree.savepoint();
         // A transaction that does not apply is caught when it is proposed.
-        let _ = self.tree.apply(&header, txn, &mut Changes::new());
-        let fits = self.weight() <= weight_max;
-        self.tree.rollback();
+        let _ = tree.apply(&header, txn, &mut Changes::new());
+        let fits = self.weight(tree) <= weight_max;
+        tree.rollback();
         fits
     }
 
     /// A client's write does not fit. Returns the error for the client.
     #[cold]
     pub(super) fn on_tree_full(&mut self, session: SessionId, now: Now) -> ErrorCode {
-        let capacity = &mut self.capacity;
+        let capacity = self;
         capacity.refused += 1;
         if let Some(left_out) = capacity.refused_log.allow(now.mono) {
             tracing::warn!(
@@ -119,9 +124,9 @@ impl Core {
     }
 
     /// Warns of a tree that is near its limit, or beyond it.
-    pub fn warn_of_tree_size(&mut self, now: Now) {
-        let (bytes, znodes) = (self.weight(), self.tree.znode_count());
-        let Capacity { limit, near_log, over_log, .. } = &mut self.capacity;
+    pub fn warn_of_tree_size(&mut self, tree: &Tree, now: Now) {
+        let (bytes, znodes) = (self.weight(tree), tree.znode_count());
+        let Capacity { limit, near_log, over_log, .. } = self;
         let (tree_mib, limit_mib) = (bytes >> 20, limit.bytes >> 20);
         if bytes > limit.bytes {
             if over_log.allow(now.mono).is_some() {
@@ -147,10 +152,10 @@ impl Core {
     }
 
     /// The gauges, by their names in `mntr`. No limit is shown as 0.
-    pub(super) fn capacity_gauges(&self) -> [(&'static str, i64); 3] {
-        let Capacity { limit, refused, .. } = &self.capacity;
+    pub(super) fn gauges(&self, tree: &Tree) -> [(&'static str, i64); 3] {
+        let Capacity { limit, refused, .. } = &self;
         [
-            ("tree_memory", self.weight() as i64),
+            ("tree_memory", self.weight(tree) as i64),
             ("tree_memory_limit", i64::try_from(limit.bytes).unwrap_or(0)),
             ("tree_writes_refused", *refused as i64),
         ]

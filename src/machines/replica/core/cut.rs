@@ -34,21 +34,21 @@ impl Core {
     /// those in `lost`. Also returns the connected sessions that the state lacks.
     pub fn cut_to(&mut self, state: State, lost: &BTreeSet<Origin>, out: &mut Effects) -> (Cut, Vec<CutSession>) {
         let cut = Cut {
-            at: state.zxid.max(self.last_committed),
+            at: state.zxid.max(self.zxids.committed),
             entries: std::mem::take(&mut self.waiting),
             trees: Vec::new(),
         };
-        let before = std::mem::replace(&mut self.sessions, SessionTable::new(self.settings.tick_ms));
+        let before = std::mem::replace(&mut self.sessions.table, SessionTable::new(self.settings.tick_ms));
         self.replace(state, out);
-        self.last_committed = cut.at;
+        self.zxids.committed = cut.at;
         let mut unlogged = Vec::new();
         for (session, opened_ms) in before.iter() {
             let Some(origin) = before.owner(session).and_then(Owner::conn).filter(|it| !lost.contains(it)) else {
                 continue;
             };
             let live_ms = before.live_timeout_ms(session).unwrap_or(opened_ms);
-            match self.sessions.touch(session, self.expiry_clock.now(), live_ms) {
-                true => self.sessions.set_owner(session, Some(Owner::Conn(origin))),
+            match self.sessions.table.touch(session, self.sessions.clock.now(), live_ms) {
+                true => self.sessions.table.set_owner(session, Some(Owner::Conn(origin))),
                 false => unlogged.push(CutSession { session, origin, opened_ms, live_ms }),
             }
         }
@@ -75,6 +75,6 @@ impl Cut {
     /// Without [`Cut::release`] this is only for shards whose clients are disconnected.
     pub fn reset_shards(self, core: &mut Core, out: &mut Effects) {
         out.mail.extend((0..).zip(self.trees).map(|(shard, past)| (ShardId(shard), ToShard::Reset(Box::new(past)))));
-        core.last_released = self.at;
+        core.zxids.released = self.at;
     }
 }

@@ -31,18 +31,18 @@ fn reach(past: &str) -> (Core, Effects) {
     let (mut core, mut out) = (booted.replica.core, booted.effects);
     answer(&mut core, &mut out, |_| true);
     match past {
-        "Reading" => core.request_reload(Reload::All, &mut out),
+        "Reading" => core.storage.request_reload(Reload::All, &mut out),
         "Apart" | "Writing" | "Naming" | "Named" => core.replace(state(&core), &mut out),
         _ => {}
     }
     if let "Writing" | "Naming" | "Named" = past {
-        core.publish(0, at(0), &mut out);
+        core.disk().publish(0, at(0), &mut out);
     }
     if let "Naming" | "Named" = past {
         answer(&mut core, &mut out, |effect| !matches!(effect, DiskEffect::SnapshotClose { .. }));
     }
     if past == "Named" {
-        core.on_named(core.last_proposed);
+        core.storage.on_named(core.zxids.proposed);
     }
     assert_eq!(name(&core), past);
     (core, out)
@@ -75,26 +75,26 @@ fn outcome(past: &str, news: &str) -> String {
 }
 
 fn happen(core: &mut Core, news: &str, out: &mut Effects) {
-    let last = core.last_proposed;
+    let last = core.zxids.proposed;
     match news {
-        "read" => core.request_reload(Reload::All, out),
+        "read" => core.storage.request_reload(Reload::All, out),
         "restored" => core.restore(state(core), out),
         "replaced" => core.replace(state(core), out),
-        "publish" => core.publish(0, at(0), out),
-        "named" => core.on_named(last),
+        "publish" => core.disk().publish(0, at(0), out),
+        "named" => core.storage.on_named(last),
         "failed" => core.on_disk(DiskNews::SnapshotFailed(last, "no space".into()), at(0), out),
-        "landed" => _ = core.finish_replacement(out),
-        _ => core.give_up_publishing(out),
+        "landed" => _ = core.storage.finish_replacement(out),
+        _ => core.disk().give_up_publishing(out),
     }
 }
 
 /// The state's name in the grid.
 fn name(core: &Core) -> &'static str {
-    match &core.past {
+    match &core.storage.past {
         HistoryState::Same => "Same",
         HistoryState::Reading => "Reading",
         HistoryState::Apart => "Apart",
-        HistoryState::Writing(_) if core.snapshots.is_closing() => "Naming",
+        HistoryState::Writing(_) if core.storage.snapshots.is_closing() => "Naming",
         HistoryState::Writing(_) => "Writing",
         HistoryState::Named(_) => "Named",
     }

@@ -10,17 +10,18 @@ use crate::replica::Effects;
 impl Core {
     /// An index of Keeper's log is a zxid here, and a term an epoch.
     pub fn on_keeper_word(&mut self, origin: Origin, word: [u8; 4], out: &mut Effects) {
-        let (last, newest) = (self.journal.last_appended(), self.snapshots.newest().unwrap_or(Zxid::ZERO));
+        let (last, newest) =
+            (self.storage.journal.last_appended(), self.storage.snapshots.newest().unwrap_or(Zxid::ZERO));
         let text = match KeeperWord::from_bytes(word) {
             Some(KeeperWord::Lgif) => format!(
                 "last_log_idx\t{}\nlast_log_term\t{}\nlast_committed_log_idx\t{}\nlast_snapshot_idx\t{}\n",
                 last.0,
                 Epoch::of(last).0,
-                self.last_committed.min(last).0,
+                self.zxids.committed.min(last).0,
                 newest.0
             ),
-            Some(KeeperWord::Csnp) if self.last_proposed == last => {
-                self.snapshots.is_asked_for |= newest < last;
+            Some(KeeperWord::Csnp) if self.zxids.proposed == last => {
+                self.storage.snapshots.is_asked_for |= newest < last;
                 last.0.to_string()
             }
             // A snapshot gets its name when its zxid is in the journal.

@@ -38,7 +38,7 @@ impl Core {
         let (mut bytes, bytes_max) = (0, self.settings.record_bytes_max);
         let (mut failed, mut removal) = (None, None);
         // Only the weight at the end counts. `outgrown`: the operation since which the tree is too heavy.
-        let (weight_max, mut outgrown) = (self.weight_max(), None);
+        let (weight_max, mut outgrown) = (self.capacity.weight_max(&self.tree), None);
         'ops: for (at, op) in ops.iter().enumerate() {
             let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
             let before = txns.len();
@@ -58,13 +58,13 @@ impl Core {
                     panic!("{} was judged legal but does not apply: {code:?}", header.zxid);
                 }
             }
-            outgrown = (self.weight() > weight_max).then(|| outgrown.unwrap_or(at));
+            outgrown = (self.capacity.weight(&self.tree) > weight_max).then(|| outgrown.unwrap_or(at));
         }
         if let Some(at) = removal.filter(|_| bytes + Txn::Multi(Vec::new()).entry_bytes() > bytes_max) {
             (failed, bytes) = (Some((at, ErrorCode::MarshallingError)), 0);
         }
         if let Some(at) = outgrown.filter(|_| failed.is_none() && bytes <= bytes_max) {
-            failed = Some((at, self.on_tree_full(submit.session, now)));
+            failed = Some((at, self.capacity.on_tree_full(submit.session, now)));
         }
         if let Some((at, code)) = failed {
             let code = self.on_op_failed(code, submit, now);

@@ -24,11 +24,11 @@ use crate::replica::Effects;
 impl Core {
     /// A request of a standalone server's client.
     pub fn on_submit(&mut self, submit: &Submit, now: Now) {
-        if self.failed {
+        if self.storage.failed {
             return; // The server stops; an unanswered request is an honest "maybe".
         }
         self.telemetry.on_request();
-        if self.client_of(submit.session) != Some(submit.origin) {
+        if self.sessions.client_of(submit.session) != Some(submit.origin) {
             // Expired, closed, or moved to another connection (parity SE-21): no answer, an end.
             return self.answer(submit.origin, AnswerKind::Hangup);
         }
@@ -52,7 +52,7 @@ impl Core {
             }
             Request::CloseSession => {
                 self.close_session(submit.session, submit.xid, now);
-                self.writers.on_ordered(submit.session, self.last_proposed, &submit.ids, &self.settings.rules.auth);
+                self.writers.on_ordered(submit.session, self.zxids.proposed, &submit.ids, &self.settings.rules.auth);
             }
             Request::Multi(ops) => self.order_multi(submit, &ops, ephemerals, now),
             // A standalone server has nobody to reconfigure with, even where the operation is enabled (parity OPE-18).
@@ -63,9 +63,13 @@ impl Core {
             request => {
                 let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
                 match prep.prepare(&request) {
-                    Some(Ok(txn)) if self.has_room_for(&txn, submit.session, now) => self.propose_one(submit, txn, now),
+                    Some(Ok(txn))
+                        if self.capacity.has_room_for(&mut self.tree, &self.zxids, &txn, submit.session, now) =>
+                    {
+                        self.propose_one(submit, txn, now)
+                    }
                     Some(Ok(_)) => {
-                        let code = self.on_tree_full(submit.session, now);
+                        let code = self.capacity.on_tree_full(submit.session, now);
                         self.refuse(submit, code, now);
                     }
                     Some(Err(code)) => self.refuse(submit, code, now),
@@ -95,10 +99,10 @@ impl Core {
             return self.refuse(submit, ErrorCode::MarshallingError, now);
         };
         let (count_max, bytes_max) = (self.settings.multi_ops_max, self.settings.record_bytes_max);
-        let allowed = self.removals.allowance(submit, count_max, self.last_committed);
+        let allowed = self.removals.allowance(submit, count_max, self.zxids.committed);
         let room = &RemovalRoom { count_max, bytes_max, visits: allowed.into() };
         self.propose_multi(submit, &ops, ephemerals, now, |prep, op, txns| prep.prepare_write(op, room, txns));
-        self.removals.charge(submit, allowed - room.visits.get(), self.last_proposed);
+        self.removals.charge(submit, allowed - room.visits.get(), self.zxids.proposed);
     }
 
     /// Proposes a single operation that has passed validation.
@@ -119,7 +123,7 @@ impl Core {
         let answer = Answer { to: submit.origin, kind: AnswerKind::Reply { xid: submit.xid, error, body } };
         self.writers.on_ordered(submit.session, zxid, &submit.ids, &self.settings.rules.auth);
         if self.settings.audits {
-            self.note(submit, zxid, &answer);
+            self.waiting.note_for_audit(submit, zxid, &answer);
         }
         self.waiting.push(Entry { zxid, changes, answer: Some(answer) });
     }
@@ -137,8 +141,8 @@ impl Core {
     }
 
     pub fn next_header(&mut self, session: SessionId, cxid: Xid, time: WallMs) -> TxnHeader {
-        self.last_proposed = self.last_proposed.next();
-        TxnHeader { session, cxid, zxid: self.last_proposed, time }
+        self.zxids.proposed = self.zxids.proposed.next();
+        TxnHeader { session, cxid, zxid: self.zxids.proposed, time }
     }
 
     pub fn digest(&self) -> Option<TxnDigest> {
@@ -149,40 +153,40 @@ impl Core {
         let txn = txn.txn();
         if self.proposals.are_wanted {
             let record = self.proposals.records.bytes(|record| txn::encode(record, header, txn, digest));
-            self.journal.append(header.zxid, |bytes| bytes.extend_from_slice(&record));
+            self.storage.journal.append(header.zxid, |bytes| bytes.extend_from_slice(&record));
             self.proposals.unsent.push((header.zxid, record));
         } else {
-            self.journal.append(header.zxid, |record| txn::encode(record, header, txn, digest));
+            self.storage.journal.append(header.zxid, |record| txn::encode(record, header, txn, digest));
         }
-        self.snapshots.on_record();
+        self.storage.snapshots.on_record();
         self.telemetry.on_record(header.zxid, now);
         self.telemetry.note_digest(header.zxid, self.tree.digest());
     }
 
     /// Logs a transaction that the leader has ordered, with the bytes in which it came.
     pub fn log_record(&mut self, zxid: Zxid, record: &[u8], now: Now) {
-        self.journal.append(zxid, |bytes| bytes.extend_from_slice(record));
-        self.snapshots.on_record();
+        self.storage.journal.append(zxid, |bytes| bytes.extend_from_slice(record));
+        self.storage.snapshots.on_record();
         self.telemetry.on_record(zxid, now);
     }
 
     /// Sends every shard the committed entries that it does not have yet.
     pub fn release(&mut self, out: &mut Effects) {
-        if self.failed {
+        if self.storage.failed {
             return;
         }
-        self.waiting.place_overtaken(self.last_committed, self.last_released);
-        if let Some(entries) = self.waiting.take(self.last_committed) {
+        self.waiting.place_overtaken(self.zxids.committed, self.zxids.released);
+        if let Some(entries) = self.waiting.take(self.zxids.committed) {
             if self.settings.audits {
-                self.release_audit(&entries, out);
+                self.waiting.release_audit(&entries, out);
             }
             self.send_to_shards(entries, out);
         }
     }
 
     fn send_to_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
-        self.last_released = entries.last().map_or(self.last_released, |entry| entry.zxid);
-        self.telemetry.slow.on_released(self.last_released, self.expiry_clock.last_advanced());
+        self.zxids.released = entries.last().map_or(self.zxids.released, |entry| entry.zxid);
+        self.telemetry.slow.on_released(self.zxids.released, self.sessions.clock.last_advanced());
         for shard in 0..self.settings.shard_count {
             out.mail.push((ShardId(shard), ToShard::Batch(Arc::clone(&entries))));
         }
@@ -209,7 +213,7 @@ impl Core {
     pub fn answer_entry(&self, to: Origin, kind: AnswerKind) -> Entry {
         Entry {
             // The beginning of an epoch, which the shards know of, may be above a learner's last proposal.
-            zxid: self.last_proposed.max(self.last_released),
+            zxid: self.zxids.proposed.max(self.zxids.released),
             changes: Changes::new(),
             answer: Some(Answer { to, kind }),
         }
@@ -218,7 +222,7 @@ impl Core {
     /// Sends an answer at once: it depends on nothing that is not committed yet.
     pub fn answer_now(&mut self, to: Origin, kind: AnswerKind, out: &mut Effects) {
         self.release(out);
-        let entry = Entry { zxid: self.last_released, changes: Changes::new(), answer: Some(Answer { to, kind }) };
+        let entry = Entry { zxid: self.zxids.released, changes: Changes::new(), answer: Some(Answer { to, kind }) };
         // Not to the other shards: a client could fill the mailbox of one that is busy.
         out.mail.push((to.shard, ToShard::Batch([entry].into())));
     }

@@ -18,13 +18,13 @@
 
 use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
 use ringkeeper_state::mail::{self, ToShard};
-use ringkeeper_state::session::SessionTable;
 use ringkeeper_wire::base::{Epoch, Now, ShardId, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use super::Core;
+use super::storage::{DiskHandler, Storage};
 use crate::replica::recovery::{ProgressNote, ReloadOrder, State};
-use crate::replica::{Effects, Reload};
+use crate::replica::{Effects, Reload, Settings};
 
 /// How the history in memory and the one on disk relate.
 #[derive(Default, Debug)]
@@ -70,7 +70,7 @@ impl HistoryState {
     }
 }
 
-impl Core {
+impl Storage {
     /// Asks the driver for a state that is on disk.
     pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
         assert!(
@@ -83,9 +83,9 @@ impl Core {
     }
 
     /// The order for the thread that reads the disk.
-    pub fn reload_order(&self, what: Reload) -> ReloadOrder {
+    pub fn reload_order(&self, settings: &Settings, what: Reload) -> ReloadOrder {
         let last = (!self.is_damaged()).then(|| self.journal.last_durable());
-        ReloadOrder { what, last, settings: self.settings.clone() }
+        ReloadOrder { what, last, settings: settings.clone() }
     }
 
     /// A synchronization broke off and left memory with half of a new history. Memory is read again from disk.
@@ -95,110 +95,16 @@ impl Core {
         }
     }
 
-    /// Replaces the state in memory with one that was read from the disk.
-    pub fn restore(&mut self, state: State, out: &mut Effects) {
-        assert!(
-            !self.past.is_publishing() && self.journal.is_idle(),
-            "a state is restored while records are on their way"
-        );
-        self.adopt_state(state, out);
-        self.past = HistoryState::Same;
-    }
-
-    /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
-    /// The caller must give the shards the new tree.
-    pub fn replace(&mut self, state: State, out: &mut Effects) {
-        assert!(!self.past.is_publishing(), "a history is replaced while another is on its way");
-        self.adopt_state(state, out);
-        self.past = HistoryState::Apart;
-    }
-
-    fn adopt_state(&mut self, state: State, out: &mut Effects) {
-        self.give_up_snapshot(out);
-        // Every session gets its whole timeout from now (parity SE-15).
-        self.sessions = SessionTable::new(self.settings.tick_ms);
-        for (session, timeout_ms) in &state.sessions {
-            self.sessions.open(*session, *timeout_ms, self.expiry_clock.now());
-        }
-        // Ids issued in a history that is gone may still be in clients' hands.
-        self.session_ids.note_all(&state.highest_ids);
-        self.last_proposed = state.zxid;
-        self.last_committed = state.zxid;
-        self.histories += 1;
-        self.snapshots.space.wanted = None;
-        self.waiting.clear();
-        self.telemetry.forget_digests();
-        self.tree = state.tree;
-    }
-
-    /// Gives every shard a copy of the tree as it is now.
-    pub fn reset_shards(&mut self, out: &mut Effects) {
-        for shard in 0..self.settings.shard_count {
-            let past = mail::Past { tree: self.tree.replicate(), zxid: self.last_proposed };
-            out.mail.push((ShardId(shard), ToShard::Reset(Box::new(past))));
-        }
-        // The shards need not be told of anything below it any more, such as the beginning of an epoch.
-        self.last_released = self.last_proposed;
-    }
-
-    /// To be called right before [`Core::publish`], if the new history takes away something that the one on disk has.
+    /// To be called right before [`DiskHandler::publish`], if the new history takes away something that the one on disk has.
     pub fn set_history_aside(&self, out: &mut Effects) {
         if !self.is_damaged() {
             out.disk.push(DiskEffect::SetAsideHistory { below: self.journal.next_floor() });
         }
     }
 
-    /// Writes the history in memory to disk. `epoch`: the newest one whose initial history it has. Entries that wait
-    /// for a commit go on waiting.
-    ///
-    /// # Panics
-    /// Unless the disk knows nothing of that history, and nothing is on its way to it.
-    pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        assert!(matches!(self.past, HistoryState::Apart), "a history is published that is {:?}", self.past);
-        self.give_up_snapshot(out);
-        let (by, epoch) = (self.last_proposed, Epoch(epoch));
-        if let Some(unreadable) = &mut self.unreadable {
-            // The new snapshot would take its name.
-            out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
-        }
-        self.succession = Some(Succession { floor: self.journal.restart(by), earlier: None });
-        let snapshots = self.snapshots.forget_kept();
-        self.past = HistoryState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
-        self.start_snapshot(epoch, now, out);
-        self.write_next(now, out);
-    }
-
-    /// As [`Core::publish`], for a history that has all committed transactions of the one on disk. These stay readable.
-    pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        let earlier = self.reach();
-        self.publish(epoch, now, out);
-        if !self.is_damaged() && self.snapshots.space.is_ample() && mark("the committed past is kept") {
-            self.succession = Some(Succession { floor: self.journal.floor(), earlier: Some(earlier) });
-            self.snapshots.space.may_have_earlier = true;
-        }
-    }
-
     /// The history on disk.
     pub(super) fn reach(&self) -> Reach {
         Reach { journal: self.journal.identity(), floor: self.journal.floor(), through: self.journal.last_durable() }
-    }
-
-    /// Called when the leader whose history is being written has gone. Before the new snapshot is renamed, the disk
-    /// keeps the old history, and memory has to be read again. After the rename the new history counts, and the server
-    /// waits until it is complete.
-    pub fn give_up_publishing(&mut self, out: &mut Effects) {
-        if self.snapshots.is_closing() {
-            return;
-        }
-        self.past = match std::mem::take(&mut self.past) {
-            HistoryState::Writing(replaced) => {
-                self.give_up_snapshot(out);
-                self.journal.go_back();
-                self.snapshots.keep(replaced.snapshots);
-                HistoryState::Apart
-            }
-            past => past,
-        };
     }
 
     /// The snapshot of `zxid` has been renamed to its final name.
@@ -256,5 +162,101 @@ impl Core {
     /// Whether this start could not read what is on disk, and nothing has taken its place yet.
     pub fn is_damaged(&self) -> bool {
         self.unreadable.is_some()
+    }
+}
+
+impl Core {
+    /// Replaces the state in memory with one that was read from the disk.
+    pub fn restore(&mut self, state: State, out: &mut Effects) {
+        assert!(
+            !self.storage.past.is_publishing() && self.storage.journal.is_idle(),
+            "a state is restored while records are on their way"
+        );
+        self.adopt_state(state, out);
+        self.storage.past = HistoryState::Same;
+    }
+
+    /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
+    /// The caller must give the shards the new tree.
+    pub fn replace(&mut self, state: State, out: &mut Effects) {
+        assert!(!self.storage.past.is_publishing(), "a history is replaced while another is on its way");
+        self.adopt_state(state, out);
+        self.storage.past = HistoryState::Apart;
+    }
+
+    fn adopt_state(&mut self, state: State, out: &mut Effects) {
+        self.disk().give_up_snapshot(out);
+        self.sessions.adopt(&state, self.settings.tick_ms);
+        self.zxids.proposed = state.zxid;
+        self.zxids.committed = state.zxid;
+        self.storage.histories += 1;
+        self.storage.snapshots.space.wanted = None;
+        self.waiting.clear();
+        self.telemetry.forget_digests();
+        self.tree = state.tree;
+    }
+
+    /// Gives every shard a copy of the tree as it is now.
+    pub fn reset_shards(&mut self, out: &mut Effects) {
+        for shard in 0..self.settings.shard_count {
+            let past = mail::Past { tree: self.tree.replicate(), zxid: self.zxids.proposed };
+            out.mail.push((ShardId(shard), ToShard::Reset(Box::new(past))));
+        }
+        // The shards need not be told of anything below it any more, such as the beginning of an epoch.
+        self.zxids.released = self.zxids.proposed;
+    }
+}
+
+impl DiskHandler<'_> {
+    /// Writes the history in memory to disk. `epoch`: the newest one whose initial history it has. Entries that wait
+    /// for a commit go on waiting.
+    ///
+    /// # Panics
+    /// Unless the disk knows nothing of that history, and nothing is on its way to it.
+    pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+        assert!(
+            matches!(self.storage.past, HistoryState::Apart),
+            "a history is published that is {:?}",
+            self.storage.past
+        );
+        self.give_up_snapshot(out);
+        let (by, epoch) = (self.zxids.proposed, Epoch(epoch));
+        if let Some(unreadable) = &mut self.storage.unreadable {
+            // The new snapshot would take its name.
+            out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
+        }
+        self.storage.succession = Some(Succession { floor: self.storage.journal.restart(by), earlier: None });
+        let snapshots = self.storage.snapshots.forget_kept();
+        self.storage.past = HistoryState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
+        self.start_snapshot(epoch, now, out);
+        self.write_next(now, out);
+    }
+
+    /// As [`DiskHandler::publish`], for a history that has all committed transactions of the one on disk. These stay readable.
+    pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
+        let earlier = self.storage.reach();
+        self.publish(epoch, now, out);
+        if !self.storage.is_damaged() && self.storage.snapshots.space.is_ample() && mark("the committed past is kept") {
+            self.storage.succession = Some(Succession { floor: self.storage.journal.floor(), earlier: Some(earlier) });
+            self.storage.snapshots.space.may_have_earlier = true;
+        }
+    }
+
+    /// Called when the leader whose history is being written has gone. Before the new snapshot is renamed, the disk
+    /// keeps the old history, and memory has to be read again. After the rename the new history counts, and the server
+    /// waits until it is complete.
+    pub fn give_up_publishing(&mut self, out: &mut Effects) {
+        if self.storage.snapshots.is_closing() {
+            return;
+        }
+        self.storage.past = match std::mem::take(&mut self.storage.past) {
+            HistoryState::Writing(replaced) => {
+                self.give_up_snapshot(out);
+                self.storage.journal.go_back();
+                self.storage.snapshots.keep(replaced.snapshots);
+                HistoryState::Apart
+            }
+            past => past,
+        };
     }
 }

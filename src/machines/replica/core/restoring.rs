@@ -38,7 +38,7 @@ impl Restore {
 impl Core {
     /// The clients that a standalone server serves.
     pub fn service(&self) -> Service {
-        if self.has_landed && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
+        if self.storage.has_landed && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
     }
 
     pub fn tell_service(&self, out: &mut Effects) {
@@ -48,19 +48,19 @@ impl Core {
     /// A standalone server begins to write a backup once its journal is at rest.
     #[inline]
     pub(super) fn write_waiting_backup(&mut self, now: Now, out: &mut Effects) {
-        if matches!(self.restore, Restore::Waiting(_)) && self.journal.is_idle() && !self.failed {
+        if matches!(self.restore, Restore::Waiting(_)) && self.storage.journal.is_idle() && !self.storage.failed {
             self.swap_for_backup(out);
             self.reset_shards(out);
-            self.set_history_aside(out);
-            self.publish(0, now, out);
+            self.storage.set_history_aside(out);
+            self.disk().publish(0, now, out);
         }
     }
 
     /// A batch of a standalone server has landed. The first one behind a backup ends the restore.
     #[inline]
     pub(super) fn finish_restore(&mut self, out: &mut Effects) {
-        if self.restore.is_writing() && self.finish_replacement(out).is_some() {
-            self.restore = Restore::Over(Some(Ok(self.last_proposed)));
+        if self.restore.is_writing() && self.storage.finish_replacement(out).is_some() {
+            self.restore = Restore::Over(Some(Ok(self.zxids.proposed)));
             self.tell_service(out);
         }
     }
@@ -85,7 +85,7 @@ impl Core {
             // This fails only on a tree from before ZooKeeper 3.5, which names no members.
             let _ = state.tree.apply(&header, &set, &mut Changes::new());
         }
-        state.zxid = state.zxid.max(self.last_proposed.next());
+        state.zxid = state.zxid.max(self.zxids.proposed.next());
         let (zxid, znodes) = (state.zxid, state.tree.znode_count());
         tracing::warn!(code = "RK5002", %zxid, znodes, "a backup replaces all data, and all sessions end; the identity stays");
         self.replace(*state, out);

@@ -4,13 +4,15 @@ use std::borrow::Cow;
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
-use ringkeeper_state::session::Owner;
+use ringkeeper_state::session::{Ended, Owner, SessionIds, SessionTable};
 use ringkeeper_state::tree::EphemeralWalk;
 use ringkeeper_wire::base::{ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
 
-use super::{Admitted, Core};
-use crate::replica::Effects;
+use super::expiry_clock::ExpiryClock;
+use super::{Admitted, Core, TICK_MS};
+use crate::replica::recovery::State;
+use crate::replica::{Effects, Settings};
 
 /// See [`Core::log_move`].
 pub const MOVE_XID: Xid = Xid::NOTIFICATION;
@@ -18,14 +20,14 @@ pub const MOVE_XID: Xid = Xid::NOTIFICATION;
 impl Core {
     /// A handshake with a standalone server. The shard has checked the password of a session that claims to exist.
     pub fn on_connect(&mut self, connect: &Connect, now: Now, out: &mut Effects) {
-        if self.failed {
+        if self.storage.failed {
             return;
         }
         self.telemetry.on_request();
         if self.restore.is_under_way() {
             return self.answer_now(connect.origin, AnswerKind::Hangup, out);
         }
-        if connect.last_zxid_seen > self.last_committed {
+        if connect.last_zxid_seen > self.zxids.committed {
             // Not "proposed": what only runs ahead in memory must not be promised to anybody.
             return self.answer_now(connect.origin, AnswerKind::Behind, out);
         }
@@ -38,7 +40,7 @@ impl Core {
         if session == SessionId::NONE {
             return self.open_session(origin, timeout_ms, now);
         }
-        if !self.sessions.touch(session, self.expiry_clock.now(), timeout_ms) {
+        if !self.sessions.table.touch(session, self.sessions.clock.now(), timeout_ms) {
             return self.answer(origin, AnswerKind::Refused);
         }
         self.grant(connect);
@@ -64,20 +66,10 @@ impl Core {
         self.answer_now(origin, AnswerKind::Hangup, out);
     }
 
-    /// An id for a new session. Never that of a live one, whoever has made it.
-    pub fn new_session_id(&mut self) -> SessionId {
-        loop {
-            let session = self.session_ids.next();
-            if !self.sessions.contains(session) {
-                return session;
-            }
-        }
-    }
-
     fn open_session(&mut self, origin: Origin, timeout_ms: i32, now: Now) {
-        let session = self.new_session_id();
-        self.sessions.open(session, timeout_ms, self.expiry_clock.now());
-        self.sessions.set_owner(session, Some(Owner::Conn(origin)));
+        let session = self.sessions.new_id();
+        self.sessions.table.open(session, timeout_ms, self.sessions.clock.now());
+        self.sessions.table.set_owner(session, Some(Owner::Conn(origin)));
         let (zxid, changes) = self.propose(session, Xid::default(), &Admitted::create_session(timeout_ms), now);
         let answer = Some(Answer { to: origin, kind: AnswerKind::Granted { session, timeout_ms } });
         self.waiting.push(Entry { zxid, changes, answer });
@@ -86,12 +78,12 @@ impl Core {
     /// The session's client is on this connection now. If it was on another one of this server, that one is closed
     /// (parity SE-23).
     pub fn give_session(&mut self, session: SessionId, owner: Owner) {
-        if let Some(Owner::Conn(before)) = self.sessions.owner(session)
+        if let Some(Owner::Conn(before)) = self.sessions.table.owner(session)
             && owner != Owner::Conn(before)
         {
             self.answer(before, AnswerKind::Hangup);
         }
-        self.sessions.set_owner(session, Some(owner));
+        self.sessions.table.set_owner(session, Some(owner));
     }
 
     /// Logs that a session has a new connection, for the members that keep theirs through an election. To other servers
@@ -100,12 +92,6 @@ impl Core {
         let header = self.next_header(session, MOVE_XID, now.wall);
         self.log(&header, &Admitted::error(ErrorCode::SessionMoved), None, now);
         self.waiting.push(Entry { zxid: header.zxid, changes: Changes::new(), answer: None });
-    }
-
-    /// The connection of this server that a session's client is on.
-    #[inline]
-    pub fn client_of(&self, session: SessionId) -> Option<Origin> {
-        self.sessions.owner(session).and_then(Owner::conn)
     }
 
     /// Ends a session at its client's request. The answer leaves once that is durable, and then the connection is
@@ -117,8 +103,8 @@ impl Core {
     /// Ends a session for good, with all its ephemerals, at one zxid. Its connection, if it has one, is told.
     pub fn end_session(&mut self, session: SessionId, cxid: Xid, told: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
-        let owner = self.sessions.close(session).and_then(Owner::conn);
-        if let Some(ended) = &mut self.ended {
+        let owner = self.sessions.table.close(session).and_then(Owner::conn);
+        if let Some(ended) = &mut self.sessions.ended {
             ended.note(session);
         }
         let (zxid, changes) = self.propose(session, cxid, &txn, now);
@@ -143,31 +129,16 @@ impl Core {
         self.admit(Txn::CloseSession { ephemerals: Some(list) })
     }
 
-    /// Touches these sessions. Their shard has read all that had arrived by `through`.
-    pub fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
-        for (session, last_seen) in sessions {
-            self.sessions.hear(*session, self.expiry_clock.at(*last_seen));
-        }
-        self.expiry_clock.confirm(shard, through);
-    }
-
-    /// The connection is gone; its session waits, ownerless, for the next one or its expiry.
-    pub fn on_gone(&mut self, session: SessionId, origin: Origin) {
-        if self.client_of(session) == Some(origin) {
-            self.sessions.set_owner(session, None);
-        }
-    }
-
     /// Ends the sessions whose timeout has passed by `through`, in expiry time. Every shard has confirmed that much.
     pub fn expire_sessions(&mut self, through: Instant, now: Now, mut on_expired: impl FnMut(SessionId, Zxid)) {
-        if self.failed {
+        if self.storage.failed {
             return;
         }
         // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in
         // the next.
         let mut left = self.settings.znodes_at_once;
         while left > 0
-            && let Some(session) = self.sessions.next_expired(through)
+            && let Some(session) = self.sessions.table.next_expired(through)
         {
             left = left.saturating_sub(1 + self.tree.ephemeral_count_of(session));
             self.telemetry.metrics.count(Counter::StaleSessionsExpired);
@@ -175,7 +146,72 @@ impl Core {
                 tracing::info!(%session, left_out, "session expired: nothing was heard of its client for its timeout");
             }
             self.end_session(session, Xid::default(), AnswerKind::Hangup, now);
-            on_expired(session, self.last_proposed);
+            on_expired(session, self.zxids.proposed);
+        }
+    }
+}
+
+/// The global sessions, their ids and their expiry.
+pub struct Sessions {
+    /// Sessions that every server of the ensemble knows.
+    pub table: SessionTable,
+    /// The sessions that have ended lately. `None` where there are no local sessions.
+    pub ended: Option<Ended>,
+    pub ids: SessionIds,
+    pub clock: ExpiryClock,
+}
+
+/// Every session that was alive gets its whole timeout from now (parity SE-15).
+fn table_of(state: &State, tick_ms: u64, clock: &ExpiryClock) -> SessionTable {
+    let mut table = SessionTable::new(tick_ms);
+    for (session, timeout_ms) in &state.sessions {
+        table.open(*session, *timeout_ms, clock.now());
+    }
+    table
+}
+
+impl Sessions {
+    pub fn new(state: &State, settings: &Settings, now: Now) -> Sessions {
+        let clock = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
+        let ids = SessionIds::new(now.wall.0, settings.server_id, &state.highest_ids);
+        Sessions { table: table_of(state, settings.tick_ms, &clock), ended: None, ids, clock }
+    }
+
+    /// Goes on with the sessions of another state.
+    pub fn adopt(&mut self, state: &State, tick_ms: u64) {
+        self.table = table_of(state, tick_ms, &self.clock);
+        // Ids issued in a history that is gone may still be in clients' hands.
+        self.ids.note_all(&state.highest_ids);
+    }
+
+    /// An id for a new session. Never that of a live one, whoever has made it.
+    pub fn new_id(&mut self) -> SessionId {
+        loop {
+            let session = self.ids.next();
+            if !self.table.contains(session) {
+                return session;
+            }
+        }
+    }
+
+    /// The connection of this server that a session's client is on.
+    #[inline]
+    pub fn client_of(&self, session: SessionId) -> Option<Origin> {
+        self.table.owner(session).and_then(Owner::conn)
+    }
+
+    /// Touches these sessions. Their shard has read all that had arrived by `through`.
+    pub fn on_touches(&mut self, shard: ShardId, sessions: &[(SessionId, Instant)], through: Instant) {
+        for (session, last_seen) in sessions {
+            self.table.hear(*session, self.clock.at(*last_seen));
+        }
+        self.clock.confirm(shard, through);
+    }
+
+    /// The connection is gone; its session waits, ownerless, for the next one or its expiry.
+    pub fn on_gone(&mut self, session: SessionId, origin: Origin) {
+        if self.client_of(session) == Some(origin) {
+            self.table.set_owner(session, None);
         }
     }
 }

@@ -11,8 +11,9 @@ use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
 use ringkeeper_wire::base::{Epoch, Instant, Now, SplitMix64, Zxid};
 use ringkeeper_wire::marks::mark;
 
-use super::Core;
 use super::space::Space;
+use super::storage::{DiskHandler, Storage};
+use super::telemetry::Telemetry;
 use crate::replica::{Effects, SnapshotSettings};
 
 pub struct Snapshots {
@@ -277,51 +278,54 @@ impl Snapshots {
     }
 }
 
-impl Core {
+impl DiskHandler<'_> {
     /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial history is logged
     /// here.
     pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        let written = self.journal.stats().bytes;
-        let due = self.snapshots.is_asked_for || self.snapshots.is_due(written);
+        let written = self.storage.journal.stats().bytes;
+        let due = self.storage.snapshots.is_asked_for || self.storage.snapshots.is_due(written);
         // A snapshot that comes due while the last is still being written follows it, so that the replay at a start
         // stays short.
-        if !due || self.snapshots.open.is_some() || self.failed || !self.past.is_same() {
+        if !due || self.storage.snapshots.open.is_some() || self.storage.failed || !self.storage.past.is_same() {
             return;
         }
         // The empty tree of a damaged server is no history, and must not take the place of its files.
-        if self.is_damaged() && mark("a damaged member takes no snapshot") {
+        if self.storage.is_damaged() && mark("a damaged member takes no snapshot") {
             return;
         }
-        self.snapshots.is_asked_for = false;
-        (self.snapshots.records_since, self.snapshots.replayed_bytes) = (0, 0);
-        self.snapshots.bytes_before = written;
-        self.snapshots.draw_thresholds();
+        self.storage.snapshots.is_asked_for = false;
+        (self.storage.snapshots.records_since, self.storage.snapshots.replayed_bytes) = (0, 0);
+        self.storage.snapshots.bytes_before = written;
+        self.storage.snapshots.draw_thresholds();
         self.start_snapshot(Epoch(epoch), now, out);
     }
 
     /// Begins a snapshot if there is none yet.
     pub fn start_first_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        if self.snapshots.kept.is_empty() && self.snapshots.open.is_none() && self.past.is_same() {
+        if self.storage.snapshots.kept.is_empty()
+            && self.storage.snapshots.open.is_none()
+            && self.storage.past.is_same()
+        {
             self.start_snapshot(Epoch(epoch), now, out);
         }
     }
 
     /// Begins a snapshot of everything proposed so far.
     pub fn start_snapshot(&mut self, epoch: Epoch, now: Now, out: &mut Effects) {
-        let zxid = self.last_proposed;
+        let zxid = self.zxids.proposed;
         self.tree.snapshot_begin();
         let head = SnapshotHead {
             zxid,
             wall: now.wall,
             digest: self.tree.digest(),
-            max_session: self.session_ids.last(),
-            floor: self.journal.floor(),
-            journal: self.journal.identity(),
+            max_session: self.sessions.ids.last(),
+            floor: self.storage.journal.floor(),
+            journal: self.storage.journal.identity(),
             epoch: epoch.0,
         };
-        let writer = SnapshotWriter::begin(&head, self.sessions.iter(), self.tree.acls());
-        self.snapshots.last_bytes = 0;
-        self.snapshots.open = Some(OpenSnapshot {
+        let writer = SnapshotWriter::begin(&head, self.sessions.table.iter(), self.tree.acls());
+        self.storage.snapshots.last_bytes = 0;
+        self.storage.snapshots.open = Some(OpenSnapshot {
             zxid,
             writer: Some(writer),
             bytes: 0,
@@ -335,8 +339,8 @@ impl Core {
 
     /// Asks the disk to open the snapshot that was begun, once no answer about the previous one is outstanding.
     pub fn open_waiting_snapshot(&mut self, now: Now, out: &mut Effects) {
-        if self.snapshots.given_up.is_none()
-            && let Some(open) = &mut self.snapshots.open
+        if self.storage.snapshots.given_up.is_none()
+            && let Some(open) = &mut self.storage.snapshots.open
             && !open.opened
         {
             (open.opened, open.awaited) = (true, true);
@@ -349,9 +353,9 @@ impl Core {
     /// Forgets the open snapshot, if there is one: what it shows will not be this server's state.
     pub fn give_up_snapshot(&mut self, out: &mut Effects) {
         self.tree.snapshot_cancel();
-        let Some(open) = self.snapshots.open.take() else { return };
+        let Some(open) = self.storage.snapshots.open.take() else { return };
         if open.awaited {
-            self.snapshots.given_up = Some(open.zxid);
+            self.storage.snapshots.given_up = Some(open.zxid);
         }
         // A rename that was asked for cannot be taken back; its answer will come.
         if open.opened && !open.closing {
@@ -361,14 +365,14 @@ impl Core {
 
     /// The open snapshot can take its next chunk: answered with `SnapshotChunk`, or `SnapshotClose` at the end.
     pub fn on_snapshot_ready(&mut self, out: &mut Effects) {
-        if self.snapshots.given_up.take().is_some() {
+        if self.storage.snapshots.given_up.take().is_some() {
             return;
         }
-        let Some(open) = &mut self.snapshots.open else { return };
+        let Some(open) = &mut self.storage.snapshots.open else { return };
         open.awaited = false;
         let Some(writer) = &mut open.writer else {
             open.complete = true;
-            return self.close_durable_snapshot(out);
+            return self.storage.close_durable_snapshot(out);
         };
         let (mut more, mut left) = (true, self.settings.znodes_at_once);
         while more && left > 0 && !writer.is_chunk_full() {
@@ -385,6 +389,53 @@ impl Core {
         out.disk.push(DiskEffect::SnapshotChunk { bytes });
     }
 
+    pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
+        self.telemetry.on_snapshot_done(now);
+        self.storage.snapshots.space.on_snapshot_written();
+        if self.storage.snapshots.given_up.take().is_some() {
+            // The history is being replaced, or has just been read again. The snapshot's file exists all the same.
+            if !self.storage.supersede(zxid) {
+                self.storage.snapshots.keep(vec![zxid]);
+            }
+            return;
+        }
+        tracing::info!(%zxid, "snapshot written");
+        self.storage.snapshots.last_bytes = self.storage.snapshots.open.take().map_or(0, |open| open.bytes);
+        self.storage.on_named(zxid);
+        self.storage.snapshots.keep(vec![zxid]);
+    }
+
+    /// The snapshot could not be written; the server goes on without it, its journal holds everything.
+    pub(super) fn on_snapshot_failed(&mut self, zxid: Zxid, what: &str, out: &mut Effects) {
+        if self.storage.snapshots.given_up.take().is_some() {
+            return;
+        }
+        self.telemetry.metrics.count(Counter::SnapshotErrorCount);
+        if self.storage.past.is_publishing() {
+            // The rename may have happened without being durable: only a boot finds out which history counts.
+            return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);
+        }
+        tracing::error!(
+            code = "RK2105",
+            %zxid, what,
+            "a snapshot could not be written; nothing is lost, the next one is tried later: free or repair the disk"
+        );
+        if self.storage.snapshots.open.take().is_some_and(|open| open.writer.is_some()) {
+            self.tree.snapshot_cancel();
+        }
+    }
+
+    /// A snapshot has found no room. False if it had been given up before.
+    pub(super) fn drop_refused_snapshot(&mut self) -> bool {
+        if self.storage.snapshots.given_up.take().is_some() {
+            return false;
+        }
+        self.tree.snapshot_cancel();
+        self.storage.snapshots.open.take().is_some()
+    }
+}
+
+impl Storage {
     /// Gives the finished snapshot its name once nothing in it can be lost any more.
     ///
     /// Like the journal, a snapshot may hold uncommitted transactions. One that starts a history counts as durable,
@@ -401,24 +452,14 @@ impl Core {
         }
     }
 
-    pub fn on_snapshot_written(&mut self, zxid: Zxid, now: Now) {
-        self.telemetry.on_snapshot_done(now);
-        self.snapshots.space.on_snapshot_written();
-        if self.snapshots.given_up.take().is_some() {
-            // The history is being replaced, or has just been read again. The snapshot's file exists all the same.
-            if !self.supersede(zxid) {
-                self.snapshots.keep(vec![zxid]);
-            }
-            return;
-        }
-        tracing::info!(%zxid, "snapshot written");
-        self.snapshots.last_bytes = self.snapshots.open.take().map_or(0, |open| open.bytes);
-        self.on_named(zxid);
-        self.snapshots.keep(vec![zxid]);
-    }
-
     /// A snapshot was read back: is it whole? `None` if the disk would not say.
-    pub(super) fn on_snapshot_checked(&mut self, zxid: Zxid, is_whole: Option<bool>, now: Now) {
+    pub(super) fn on_snapshot_checked(
+        &mut self,
+        telemetry: &mut Telemetry,
+        zxid: Zxid,
+        is_whole: Option<bool>,
+        now: Now,
+    ) {
         let Some(ReadBack::Wanted) = self.snapshots.checking.take() else { return };
         for kept in self.snapshots.kept.iter_mut().filter(|kept| kept.zxid == zxid) {
             kept.is_whole = is_whole;
@@ -429,7 +470,7 @@ impl Core {
                 self.snapshots.postpone_purge();
             }
         } else if is_whole == Some(false) {
-            self.telemetry.metrics.count(Counter::SnapshotErrorCount);
+            telemetry.metrics.count(Counter::SnapshotErrorCount);
             tracing::error!(
                 code = "RK2103",
                 %zxid,
@@ -437,35 +478,6 @@ impl Core {
                  the memory or the disk of this machine fails: restart this server, it reads its state anew"
             );
         }
-    }
-
-    /// The snapshot could not be written; the server goes on without it, its journal holds everything.
-    pub(super) fn on_snapshot_failed(&mut self, zxid: Zxid, what: &str, out: &mut Effects) {
-        if self.snapshots.given_up.take().is_some() {
-            return;
-        }
-        self.telemetry.metrics.count(Counter::SnapshotErrorCount);
-        if self.past.is_publishing() {
-            // The rename may have happened without being durable: only a boot finds out which history counts.
-            return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);
-        }
-        tracing::error!(
-            code = "RK2105",
-            %zxid, what,
-            "a snapshot could not be written; nothing is lost, the next one is tried later: free or repair the disk"
-        );
-        if self.snapshots.open.take().is_some_and(|open| open.writer.is_some()) {
-            self.tree.snapshot_cancel();
-        }
-    }
-
-    /// A snapshot has found no room. False if it had been given up before.
-    pub(super) fn drop_refused_snapshot(&mut self) -> bool {
-        if self.snapshots.given_up.take().is_some() {
-            return false;
-        }
-        self.tree.snapshot_cancel();
-        self.snapshots.open.take().is_some()
     }
 
     /// Deletes some of the oldest snapshots, and the journal before those that stay. The newest `count` stay, and the

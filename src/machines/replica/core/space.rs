@@ -19,13 +19,16 @@ use std::sync::Arc;
 
 use ringkeeper_state::mail::HostFacts;
 use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
+use super::HistoryState;
+use super::sessions::Sessions;
 use super::snapshots::PurgeStep;
-use super::{Core, HistoryState};
-use crate::replica::Effects;
+use super::storage::{DiskHandler, Storage};
 use crate::replica::room::{DATA, JOURNAL, Level, Room, RoomNews, RoomOrder};
+use crate::replica::{Effects, Settings};
 
 /// With so many bytes for the queue, the limit on its batches comes first, and nothing needs to be added up.
 const ROOM_FOR_ANY_QUEUE: u64 = 1 << 30;
@@ -247,52 +250,44 @@ impl Space {
     }
 }
 
-impl Core {
+impl DiskHandler<'_> {
     /// The room at the start. `boot`: the first effects, whose segment is taken back, to be asked for with a length
     /// that fits.
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
-        self.snapshots.space.on_measured(room, now.mono);
-        self.journal.recall_segment(&mut boot.disk);
-        self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
+        self.storage.snapshots.space.on_measured(room, now.mono);
+        self.storage.journal.recall_segment(&mut boot.disk);
+        self.storage.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
         // Whether it may have the last of the room is decided at the first tick.
-        let levels = room.levels(self.settings.segment_bytes, self.snapshot_bytes());
-        self.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
-    }
-
-    /// Whether one more record of about this length would be too much for the memory, or for the room on the disk. A
-    /// record may always wait alone.
-    #[inline]
-    pub(super) fn is_queue_full(&self, bytes: usize) -> bool {
-        let (batches, bytes_max) = (self.journal.queued_batches(), self.snapshots.space.queue_bytes_max);
-        batches > limits::JOURNAL_BATCHES_MAX
-            || bytes_max < ROOM_FOR_ANY_QUEUE && batches > 0 && self.journal.queued_bytes() + bytes as u64 > bytes_max
+        let levels = room.levels(self.settings.segment_bytes, estimate_snapshot_bytes(self.tree, self.sessions));
+        self.storage.journal.supply.is_paused = levels[JOURNAL] > Level::Ample;
     }
 
     pub(super) fn note_new_segment(&mut self) {
-        let (segment_bytes, snapshot_bytes) = (self.journal.next_segment_bytes(), self.snapshot_bytes());
-        let space = &mut self.snapshots.space;
+        let (segment_bytes, snapshot_bytes) =
+            (self.storage.journal.next_segment_bytes(), estimate_snapshot_bytes(self.tree, self.sessions));
+        let space = &mut self.storage.snapshots.space;
         space.lack.segment = false;
         space.measure();
         space.is_outdated = space.room.is_some_and(|room| room.is_down_to_reserve(3, segment_bytes, snapshot_bytes));
-        self.journal.supply.is_paused |= space.is_outdated;
+        self.storage.journal.supply.is_paused |= space.is_outdated;
     }
 
     /// News of the room. A member gives a new history up when its snapshot has failed; a standalone server writes it
     /// again.
     pub fn on_room(&mut self, news: RoomNews, now: Now) {
-        let snapshot_bytes = self.snapshot_bytes();
+        let snapshot_bytes = estimate_snapshot_bytes(self.tree, self.sessions);
         match news {
-            RoomNews::Measured(room) => self.snapshots.space.on_measured(room, now.mono),
+            RoomNews::Measured(room) => self.storage.snapshots.space.on_measured(room, now.mono),
             RoomNews::NoneForSegment => {
-                self.snapshots.space.lack.segment = true;
-                self.snapshots.space.on_failed(JOURNAL, self.journal.segment_refused());
+                self.storage.snapshots.space.lack.segment = true;
+                self.storage.snapshots.space.on_failed(JOURNAL, self.storage.journal.segment_refused());
             }
             RoomNews::NoneForSnapshot(_) if self.drop_refused_snapshot() => {
                 self.telemetry.metrics.count(Counter::SnapshotErrorCount);
-                let space = &mut self.snapshots.space;
+                let space = &mut self.storage.snapshots.space;
                 space.on_failed(DATA, snapshot_bytes);
                 (space.snapshot_goes_first, space.next_snapshot) = (false, now.mono.plus_ms(RETRY_MS));
-                if self.past.is_publishing() {
+                if self.storage.past.is_publishing() {
                     space.lack.history = Some((now.mono, snapshot_bytes));
                 } else if !std::mem::replace(&mut space.lack.snapshot, true) {
                     tracing::error!(
@@ -303,74 +298,65 @@ impl Core {
             }
             RoomNews::NoneForSnapshot(_) => {}
             RoomNews::NoneForEpoch => {
-                self.snapshots.space.lack.file = true;
-                self.snapshots.space.on_failed(DATA, limits::BLOCK_BYTES as u64);
+                self.storage.snapshots.space.lack.file = true;
+                self.storage.snapshots.space.on_failed(DATA, limits::BLOCK_BYTES as u64);
             }
-            RoomNews::NoneForLists => self.snapshots.space.lack.file = true,
+            RoomNews::NoneForLists => self.storage.snapshots.space.lack.file = true,
         }
-    }
-
-    /// Whether the snapshot of a new history must not get its name yet. From then on no file may go until the first
-    /// batch has landed, so a segment that found no room would never find any.
-    pub(super) fn history_awaits_segment(&self) -> bool {
-        matches!(self.past, HistoryState::Writing(_))
-            && self.snapshots.is_complete()
-            && !(self.snapshots.is_closing() || self.snapshots.space.is_ample() || self.journal.has_next_segment())
-            && mark("a new history waits for its first segment")
     }
 
     /// Gives up the snapshot of a new history whose first segment has found no room. The old history can be purged.
     pub fn on_room_for_history(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
-        if news == RoomNews::NoneForSegment && self.history_awaits_segment() {
+        if news == RoomNews::NoneForSegment && self.storage.history_awaits_segment() {
             self.give_up_snapshot(out);
-            self.snapshots.space.lack.history = Some((now.mono, self.snapshot_bytes()));
+            self.storage.snapshots.space.lack.history =
+                Some((now.mono, estimate_snapshot_bytes(self.tree, self.sessions)));
         }
-    }
-
-    /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
-    pub fn has_lost_its_snapshot(&self) -> bool {
-        matches!(self.past, HistoryState::Writing(_)) && !self.snapshots.is_open()
     }
 
     /// Makes a member without a role go back to the state on its disk, if its queued records prevent making room. They
     /// do so when a snapshot cannot be renamed before they are written, or when they are the rest of a synchronization
     /// that does not fit. The member has acknowledged none of them. Returns whether it has gone back.
     pub fn fall_back_to_disk(&mut self, is_unadopted: bool, out: &mut Effects) -> bool {
-        let space = &self.snapshots.space;
-        let lacks_name = self.snapshots.is_complete() && !space.keeps_files;
-        let is_stuck = (lacks_name || (is_unadopted && space.reserves)) && !self.snapshots.is_closing();
-        if !(is_stuck && self.past.is_same() && self.journal.forget_queue()) {
+        let space = &self.storage.snapshots.space;
+        let lacks_name = self.storage.snapshots.is_complete() && !space.keeps_files;
+        let is_stuck = (lacks_name || (is_unadopted && space.reserves)) && !self.storage.snapshots.is_closing();
+        if !(is_stuck && self.storage.past.is_same() && self.storage.journal.forget_queue()) {
             return false;
         }
         self.give_up_snapshot(out);
-        self.past = HistoryState::Apart;
-        self.snapshots.is_asked_for |= lacks_name;
+        self.storage.past = HistoryState::Apart;
+        self.storage.snapshots.is_asked_for |= lacks_name;
         true
     }
 
-    /// As [`Core::manage_space`], on a standalone server.
+    /// As [`DiskHandler::manage_space`], on a standalone server.
     pub fn manage_standalone_space(&mut self, now: Now, out: &mut Effects) {
         self.manage_space(
-            SpacePolicy { committed: Some(self.last_committed), may_snapshot: true, is_unadopted: false },
+            SpacePolicy { committed: Some(self.zxids.committed), may_snapshot: true, is_unadopted: false },
             now,
             out,
         );
-        if self.has_lost_its_snapshot() && self.snapshots.space.lack.history.is_none() && !self.failed {
+        if self.storage.has_lost_its_snapshot()
+            && self.storage.snapshots.space.lack.history.is_none()
+            && !self.storage.failed
+        {
             self.start_snapshot(Epoch::ZERO, now, out);
         }
     }
 
     /// Call on every tick, and after news of the room.
     pub fn manage_space(&mut self, leeway: SpacePolicy, now: Now, out: &mut Effects) {
-        let (snapshot_bytes, wanted_bytes) = (self.snapshot_bytes(), self.wanted_bytes(now));
-        let space = &mut self.snapshots.space;
-        let Some(measured) = space.room.filter(|_| !self.failed) else { return };
+        let (snapshot_bytes, wanted_bytes) =
+            (estimate_snapshot_bytes(self.tree, self.sessions), self.wanted_bytes(now));
+        let space = &mut self.storage.snapshots.space;
+        let Some(measured) = space.room.filter(|_| !self.storage.failed) else { return };
         let room = space.within_quotas(measured);
         space.queue_bytes_max = measured.queue_bytes_max(snapshot_bytes);
         let history_bytes = space.lack.history.map_or(wanted_bytes, |(_, bytes)| bytes);
         let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
-        self.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
-        let segment_bytes = self.journal.next_segment_bytes();
+        self.storage.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
+        let segment_bytes = self.storage.journal.next_segment_bytes();
         // A journal that is held back for a snapshot would wait for good, unless somebody makes room.
         let is_down_to_reserve = measured.is_down_to_reserve(1, segment_bytes, snapshot_bytes);
         if is_down_to_reserve && levels[JOURNAL] < Level::Short && mark("a journal at its reserve is short of room") {
@@ -386,15 +372,16 @@ impl Core {
         });
 
         self.relieve(levels, room, leeway, now, out);
-        let (is_short, is_fresh) = (levels.map(|level| level == Level::Short), self.snapshots.space.is_fresh());
-        let is_spent = is_fresh && is_short.contains(&true) && !self.make_room(is_short, leeway, now, out);
+        let (is_short, is_fresh) = (levels.map(|level| level == Level::Short), self.storage.snapshots.space.is_fresh());
+        let is_spent =
+            is_fresh && is_short.contains(&true) && !self.storage.make_room(self.settings, is_short, leeway, now, out);
 
-        let may_snapshot = leeway.may_snapshot && self.past.is_same() && !self.is_damaged();
-        let would_free =
-            may_snapshot && self.journal.has_segment_between(self.snapshots.newest_good(), self.last_proposed);
-        let (is_busy, is_complete) = (self.snapshots.is_busy(), self.snapshots.is_complete());
-        let lacks_records = is_complete && !self.snapshots.is_closing();
-        let space = &mut self.snapshots.space;
+        let may_snapshot = leeway.may_snapshot && self.storage.past.is_same() && !self.storage.is_damaged();
+        let would_free = may_snapshot
+            && self.storage.journal.has_segment_between(self.storage.snapshots.newest_good(), self.zxids.proposed);
+        let (is_busy, is_complete) = (self.storage.snapshots.is_busy(), self.storage.snapshots.is_complete());
+        let lacks_records = is_complete && !self.storage.snapshots.is_closing();
+        let space = &mut self.storage.snapshots.space;
         // What was just freed may be all the room that a snapshot will get.
         space.is_outdated |=
             is_fresh && is_down_to_reserve && space.order.is_some() && mark("freed room waits for a measurement");
@@ -411,15 +398,17 @@ impl Core {
         let would_fail =
             space.lack.snapshot && may_snapshot && !is_busy && !measured.volumes[DATA].holds(snapshot_bytes);
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
-        let is_needed = match self.past {
+        let is_needed = match self.storage.past {
             HistoryState::Same => would_free || leeway.is_unadopted,
             // The snapshot of a new history comes before its first segment.
-            HistoryState::Reading | HistoryState::Apart | HistoryState::Writing(_) => !self.journal.supply.is_awaited,
+            HistoryState::Reading | HistoryState::Apart | HistoryState::Writing(_) => {
+                !self.storage.journal.supply.is_awaited
+            }
             HistoryState::Named(_) => false,
         };
         // The reserve is spent on the records that a snapshot needs for its name, and on no later ones.
         space.reserves = is_needed && !lacks_records && !is_in_vain && is_down_to_reserve;
-        let supply = &mut self.journal.supply;
+        let supply = &mut self.storage.journal.supply;
         supply.is_paused = space.quotas[JOURNAL].failed.is_some() || space.reserves || space.snapshot_goes_first;
         let waits = supply.is_awaited && (supply.is_paused || space.lack.segment);
         supply.is_paused |= space.is_outdated;
@@ -430,15 +419,19 @@ impl Core {
         {
             space.measure();
         }
-        self.snapshots.is_asked_for |= asks;
+        self.storage.snapshots.is_asked_for |= asks;
     }
 
     /// What is done for volumes that are not short: ends the warning, and leaves a share of room before the next one.
     fn relieve(&mut self, levels: [Level; 2], room: Room, leeway: SpacePolicy, now: Now, out: &mut Effects) {
-        let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else { return };
-        let soon = room.less_a_share().levels(self.settings.segment_bytes, self.snapshot_bytes());
-        let (level, holds_spared) = (levels[DATA].max(levels[JOURNAL]), self.snapshots.holds_spared());
-        let space = &mut self.snapshots.space;
+        let Some(committed) = leeway.committed.filter(|_| self.storage.past.is_same() && !self.storage.is_damaged())
+        else {
+            return;
+        };
+        let soon =
+            room.less_a_share().levels(self.settings.segment_bytes, estimate_snapshot_bytes(self.tree, self.sessions));
+        let (level, holds_spared) = (levels[DATA].max(levels[JOURNAL]), self.storage.snapshots.holds_spared());
+        let space = &mut self.storage.snapshots.space;
         if level > Level::Ample && std::mem::take(&mut space.may_have_earlier) {
             space.measure().drops_earlier = true;
         }
@@ -447,13 +440,54 @@ impl Core {
         if space.is_relieving && level < Level::Short && space.is_fresh() && mark("a purge goes on until room is ample")
         {
             let count = self.settings.snapshots.retain_count;
-            let step = self.purge_for_room(count, soon[DATA] > Level::Ample, committed, now, out);
-            self.snapshots.space.is_relieving = step != PurgeStep::Nothing;
+            let step =
+                self.storage.purge_for_room(self.settings, count, soon[DATA] > Level::Ample, committed, now, out);
+            self.storage.snapshots.space.is_relieving = step != PurgeStep::Nothing;
         }
     }
 
+    fn wanted_bytes(&self, now: Now) -> u64 {
+        let lacks = |(since, bytes): &(Instant, u64)| {
+            now.mono.millis_since(*since) < WANTED_MS
+                && *bytes > self.storage.backup_bytes_max(self.sessions, self.settings, self.tree)[0]
+        };
+        self.storage.snapshots.space.wanted.filter(lacks).map_or(0, |(_, bytes)| bytes)
+    }
+}
+
+impl Storage {
+    /// Whether one more record of about this length would be too much for the memory, or for the room on the disk. A
+    /// record may always wait alone.
+    #[inline]
+    pub(super) fn is_queue_full(&self, bytes: usize) -> bool {
+        let (batches, bytes_max) = (self.journal.queued_batches(), self.snapshots.space.queue_bytes_max);
+        batches > limits::JOURNAL_BATCHES_MAX
+            || bytes_max < ROOM_FOR_ANY_QUEUE && batches > 0 && self.journal.queued_bytes() + bytes as u64 > bytes_max
+    }
+
+    /// Whether the snapshot of a new history must not get its name yet. From then on no file may go until the first
+    /// batch has landed, so a segment that found no room would never find any.
+    pub(super) fn history_awaits_segment(&self) -> bool {
+        matches!(self.past, HistoryState::Writing(_))
+            && self.snapshots.is_complete()
+            && !(self.snapshots.is_closing() || self.snapshots.space.is_ample() || self.journal.has_next_segment())
+            && mark("a new history waits for its first segment")
+    }
+
+    /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
+    pub fn has_lost_its_snapshot(&self) -> bool {
+        matches!(self.past, HistoryState::Writing(_)) && !self.snapshots.is_open()
+    }
+
     /// Takes the next of the steps that the head of this file lists. False if none is left.
-    fn make_room(&mut self, is_short: [bool; 2], leeway: SpacePolicy, now: Now, out: &mut Effects) -> bool {
+    fn make_room(
+        &mut self,
+        settings: &Settings,
+        is_short: [bool; 2],
+        leeway: SpacePolicy,
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
         let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
             return false;
         };
@@ -471,14 +505,15 @@ impl Core {
         }
         let volumes = self.snapshots.space.room.map(|room| room.volumes).unwrap_or_default();
         let discards_on = [DATA, JOURNAL].map(|at| is_short[at] && volumes[at].has_set_aside);
-        let mut step = self.purge_for_room(self.settings.snapshots.retain_count, is_short[DATA], committed, now, out);
+        let mut step =
+            self.purge_for_room(settings, settings.snapshots.retain_count, is_short[DATA], committed, now, out);
         if step == PurgeStep::Nothing && discards_on.contains(&true) && self.snapshots.has_whole() {
             self.snapshots.space.measure().discards_on = discards_on;
             self.snapshots.space.purges += 1;
             return true;
         }
         if step == PurgeStep::Nothing {
-            step = self.purge_for_room(1, is_short[DATA], committed, now, out);
+            step = self.purge_for_room(settings, 1, is_short[DATA], committed, now, out);
         }
         step != PurgeStep::Nothing
     }
@@ -486,6 +521,7 @@ impl Core {
     /// One step that keeps `count` snapshots. `is_for_data`: the volume of the snapshots needs the room.
     fn purge_for_room(
         &mut self,
+        settings: &Settings,
         count: usize,
         is_for_data: bool,
         committed: Zxid,
@@ -507,7 +543,7 @@ impl Core {
             space.purges += 1;
             space.measure();
             let is_under_quota = space.quotas.iter().any(|quota| quota.suspected.is_some());
-            if is_under_quota && snapshots_left < self.settings.snapshots.retain_count {
+            if is_under_quota && snapshots_left < settings.snapshots.retain_count {
                 (space.snapshot_goes_first, space.next_snapshot) = (true, now.mono);
             }
         }
@@ -515,11 +551,11 @@ impl Core {
     }
 
     /// The longest backup that fits the disk: now, and after all steps of a purge.
-    pub fn backup_bytes_max(&self) -> [u64; 2] {
+    pub fn backup_bytes_max(&self, sessions: &Sessions, settings: &Settings, tree: &Tree) -> [u64; 2] {
         let space = &self.snapshots.space;
         let Some(room) = space.room.map(|room| space.within_quotas(room)) else { return [u64::MAX; 2] };
-        let segment_bytes = room.segment_bytes(self.settings.segment_bytes);
-        let needed = self.snapshot_bytes() + if room.is_shared { 2 * segment_bytes } else { 0 };
+        let segment_bytes = room.segment_bytes(settings.segment_bytes);
+        let needed = estimate_snapshot_bytes(tree, sessions) + if room.is_shared { 2 * segment_bytes } else { 0 };
         let freed = if space.keeps_files { 0 } else { room.volumes[DATA].own.saturating_sub(needed) };
         [0, freed].map(|freed| room.snapshot_bytes_max(segment_bytes, freed))
     }
@@ -528,20 +564,13 @@ impl Core {
     pub fn want_room(&mut self, bytes: u64, now: Now) {
         self.snapshots.space.wanted = Some((now.mono, bytes));
     }
+}
 
-    fn wanted_bytes(&self, now: Now) -> u64 {
-        let lacks = |(since, bytes): &(Instant, u64)| {
-            now.mono.millis_since(*since) < WANTED_MS && *bytes > self.backup_bytes_max()[0]
-        };
-        self.snapshots.space.wanted.filter(lacks).map_or(0, |(_, bytes)| bytes)
-    }
-
-    /// About how long a snapshot would be now.
-    fn snapshot_bytes(&self) -> u64 {
-        self.tree.approximate_data_size()
-            + self.tree.stored_acl_bytes()
-            + ENTRY_BYTES * (self.tree.znode_count() + self.sessions.len()) as u64
-    }
+/// About how long a snapshot would be now.
+fn estimate_snapshot_bytes(tree: &Tree, sessions: &Sessions) -> u64 {
+    tree.approximate_data_size()
+        + tree.stored_acl_bytes()
+        + ENTRY_BYTES * (tree.znode_count() + sessions.table.len()) as u64
 }
 
 /// Log lines for the operator.

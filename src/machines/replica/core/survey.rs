@@ -7,36 +7,39 @@ use ringkeeper_state::mail::{HostFacts, ReplicaReport, ShardReport, Sizes, Surve
 use ringkeeper_wire::base::{Now, Origin, SessionId, ShardId};
 
 use super::Core;
+use super::telemetry::Telemetry;
 use crate::admin::Gathered;
 use crate::replica::Effects;
 
-impl Core {
+impl Telemetry {
     /// Sets the driver's facts about the machine; every later report shows them.
     pub fn on_host(&mut self, facts: HostFacts) {
-        self.telemetry.survey.set_host(facts);
+        self.survey.set_host(facts);
     }
 
     /// Starts a survey. Returns it at once if it needs no shard's part.
     pub fn on_survey(&mut self, origin: Origin, kind: SurveyKind, out: &mut Effects) -> Option<Gathered> {
         self.apply_survey(kind);
-        self.telemetry.survey.on_ask(origin, kind, &mut out.mail)
+        self.survey.on_ask(origin, kind, &mut out.mail)
     }
 
     /// Carries out the side effects of a survey: `srst` clears the counters, and `stmk` sets the trace mask.
     pub fn apply_survey(&mut self, kind: SurveyKind) {
         if kind == SurveyKind::ResetServer {
-            self.telemetry.metrics.reset();
-            self.telemetry.slow_sync_count = 0;
-            self.telemetry.proposal_sizes = Sizes::default();
+            self.metrics.reset();
+            self.slow_sync_count = 0;
+            self.proposal_sizes = Sizes::default();
         }
-        self.telemetry.survey.note_trace_mask(kind);
+        self.survey.note_trace_mask(kind);
     }
 
     /// Takes one shard's part. Returns the survey if it was the last that was missing.
     pub fn on_surveyed(&mut self, ticket: u64, shard: ShardId, report: ShardReport) -> Option<Gathered> {
-        self.telemetry.survey.on_surveyed(ticket, shard, report)
+        self.survey.on_surveyed(ticket, shard, report)
     }
+}
 
+impl Core {
     /// Answers the operator of a standalone server, if the survey is complete.
     pub fn answer_survey(&self, gathered: Option<Gathered>, now: Now, out: &mut Effects) {
         if let Some(gathered) = gathered {
@@ -47,27 +50,27 @@ impl Core {
 
     /// The report of a standalone server.
     pub fn report(&self, kind: SurveyKind, now: Now) -> ReplicaReport {
-        let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.buckets().map(owned).collect());
+        let buckets = (kind == SurveyKind::Dump).then(|| self.sessions.table.buckets().map(owned).collect());
         let mut host = self.telemetry.survey.host().clone();
         if kind == SurveyKind::Metrics {
-            Arc::make_mut(&mut host).gauges.extend(self.capacity_gauges());
+            Arc::make_mut(&mut host).gauges.extend(self.capacity.gauges(&self.tree));
             Arc::make_mut(&mut host).gauges.extend(self.telemetry.recovery_points.gauges(now.wall));
         }
         ReplicaReport {
-            host: self.snapshots.space.show(&host),
+            host: self.storage.snapshots.space.show(&host),
             service: self.service(),
             server_state: "standalone",
             member: None,
-            last_zxid: self.last_committed,
-            last_snapshot: self.snapshots.newest(),
+            last_zxid: self.zxids.committed,
+            last_snapshot: self.storage.snapshots.newest(),
             uptime_ms: now.mono.millis_since(self.telemetry.started),
             outstanding_count: self.waiting.answerless_count() as u64,
-            session_count: self.sessions.len() as u64,
+            session_count: self.sessions.table.len() as u64,
             local_session_count: 0,
             session_buckets: buckets.unwrap_or_default(),
             local_session_buckets: None,
             // Deadlines are in expiry time, so "now" must be too, or the time that is left of each would be wrong.
-            now_mono_ms: self.expiry_clock.now().millis(),
+            now_mono_ms: self.sessions.clock.now().millis(),
             now_wall: now.wall,
             fsync_threshold_exceed_count: self.telemetry.slow_sync_count,
             digests: self.telemetry.digests.iter().copied().collect(),

@@ -2,17 +2,15 @@
 //!
 //! Nearly everything is counted per batch, not per record, so that a write pays next to nothing for it.
 
-use ringkeeper_wire::base::WallMs;
-use ringkeeper_wire::codec::stamp::Identity;
 use std::collections::VecDeque;
 
 use ringkeeper_state::journal::DiskEffect;
 use ringkeeper_state::mail::Sizes;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics};
-use ringkeeper_wire::base::{Instant, Now, ServerId, Throttle, Zxid};
+use ringkeeper_wire::base::{Instant, Now, ServerId, Throttle, WallMs, Zxid};
+use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::Leader;
 
-use super::Core;
 use super::slow::SlowLog;
 use crate::admin::Survey;
 
@@ -170,10 +168,10 @@ pub struct StartTimes {
     pub replayed: Option<(u64, u64)>,
 }
 
-impl Core {
+impl Telemetry {
     /// How long the start took; its driver measured it.
     pub fn on_started(&mut self, times: &StartTimes) {
-        let metrics = &mut self.telemetry.metrics;
+        let metrics = &mut self.metrics;
         metrics.add(Basic::Dbinittime, times.all_ms);
         metrics.add(Basic::StartupSnapLoadTime, times.snapshot_ms);
         if let Some((replayed, took_ms)) = times.replayed {

@@ -70,14 +70,14 @@ impl Member {
     /// Mail from a shard. Batches are formed in [`Member::on_turn_end`].
     pub fn on_mail(&mut self, mail: ToReplica, turn: &mut Turn<'_>) {
         // A session's touch counts from when it came, not from the tick before it: after a stall those are far apart.
-        turn.core.expiry_clock.advance(turn.now.mono);
+        turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_mail(mail, cx));
     }
 
     /// News of the connections to other members, and of the epoch files.
     pub fn on_peer(&mut self, news: PeerNews<'_>, turn: &mut Turn<'_>) {
         // A touch that a learner passes on counts from now, like those from the shards here.
-        turn.core.expiry_clock.advance(turn.now.mono);
+        turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_peer_news(news, cx));
         if let PeerNews::EpochWritten { .. } | PeerNews::ListsWritten = news {
             self.handle(turn, Member::look_when_at_rest);
@@ -86,22 +86,22 @@ impl Member {
 
     /// A batch is on disk: for a leader that is its own acknowledgement, for a learner what it may acknowledge.
     pub fn on_batch_landed(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
-        turn.core.land(batch, turn.now);
+        turn.core.disk().land(batch, turn.now);
         self.stalls.on_batch_landed();
         self.handle(turn, Member::on_durable);
         self.handle(turn, Member::look_when_at_rest);
         self.handle(turn, |member, cx| {
             member.end_epoch_when_done(cx);
-            cx.core.close_durable_snapshot(cx.out);
-            if let Some(epoch) = cx.core.finish_replacement(cx.out) {
+            cx.core.storage.close_durable_snapshot(cx.out);
+            if let Some(epoch) = cx.core.storage.finish_replacement(cx.out) {
                 member.on_published(Epoch(epoch), cx);
             }
         });
-        turn.core.write_next(turn.now, turn.out);
+        turn.core.disk().write_next(turn.now, turn.out);
     }
 
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
-        turn.core.expiry_clock.advance(turn.now.mono);
+        turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.voting.tick_mesh(cx));
         self.handle(turn, |member, cx| member.voting.tick_election(cx));
         self.handle(turn, Member::tick_stalls);
@@ -132,11 +132,11 @@ impl Member {
                 cx.core.reap(cx.now);
             }
             if !member.learner_sync.reads_journal() && member.is_in_epoch() {
-                cx.core.purge_when_due(cx.core.last_committed, cx.now, cx.out);
+                cx.core.storage.purge_when_due(cx.core.zxids.committed, cx.now, cx.out);
             }
             member.manage_space(cx);
         });
-        turn.core.seal_when_idle(turn.now, turn.out);
+        turn.core.storage.seal_when_idle(turn.now, turn.out);
         self.on_turn_end(turn);
     }
 
@@ -189,14 +189,14 @@ impl Member {
         });
         self.handle(turn, Member::send_proposals); // Followers first, so that their disks write while ours does.
         if let Role::Leading(leader) = &self.role {
-            let Core { telemetry, last_proposed, .. } = &mut *turn.core;
-            telemetry.ack_timer.on_turn_end(leader, *last_proposed, turn.now.mono, &mut telemetry.metrics);
+            let Core { telemetry, zxids, .. } = &mut *turn.core;
+            telemetry.ack_timer.on_turn_end(leader, zxids.proposed, turn.now.mono, &mut telemetry.metrics);
         }
         if !self.is_unadopted(turn.core) && !self.voting.is_tree_tainted() {
-            turn.core.start_due_snapshot(self.snapshot_epoch().0, turn.now, turn.out);
+            turn.core.disk().start_due_snapshot(self.snapshot_epoch().0, turn.now, turn.out);
         }
-        turn.core.open_waiting_snapshot(turn.now, turn.out);
-        turn.core.write_next(turn.now, turn.out);
+        turn.core.disk().open_waiting_snapshot(turn.now, turn.out);
+        turn.core.disk().write_next(turn.now, turn.out);
         turn.core.release(turn.out);
         self.forwarding.forget_released(turn.core);
         self.check(turn.core);
@@ -260,7 +260,7 @@ impl Member {
             },
             PeerNews::EpochWritten { file, epoch } => self.on_epoch_written(file, Epoch(epoch), cx),
             PeerNews::ListsWritten => {
-                cx.core.files_before_next_batch -= 1;
+                cx.core.storage.files_before_next_batch -= 1;
                 self.stalls.on_file_written();
                 if let Role::Following(following) = &mut self.role {
                     following.answer_pings(&self.settings, cx);

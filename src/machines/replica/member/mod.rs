@@ -113,7 +113,7 @@ impl Member {
         seed: u64,
         turn: &mut Turn<'_>,
     ) -> Box<Member> {
-        let (last, is_damaged, now) = (turn.core.last_proposed, turn.core.is_damaged(), turn.now);
+        let (last, is_damaged, now) = (turn.core.zxids.proposed, turn.core.storage.is_damaged(), turn.now);
         let is_empty = last == Zxid::ZERO && snapshot_count == 0;
         let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
         // With an epoch beside it, the history is known to be empty.
@@ -156,10 +156,10 @@ impl Member {
     /// Chooses where the session ids of this run come from; see `session/ids.rs`.
     fn begin_session_ids(&self, core: &mut Core, now: Now) {
         let seed = self.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
-        core.session_ids.leave_gap(&mut SplitMix64(seed));
+        core.sessions.ids.leave_gap(&mut SplitMix64(seed));
         // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
         if self.settings.observer || self.settings.me.0 != i64::from(core.settings.server_id) {
-            core.session_ids.scatter();
+            core.sessions.ids.scatter();
         }
     }
 
@@ -167,14 +167,14 @@ impl Member {
         let core = &mut *turn.core;
         core.proposals.are_wanted = true;
         if self.settings.local_sessions {
-            core.ended = Some(Ended::default());
+            core.sessions.ended = Some(Ended::default());
         }
         self.membership.note_disowned(&self.settings, core);
         self.read_view(core, turn.now, turn.out);
     }
 
     /// Limits the committed transactions that are kept in memory for learners.
-    pub fn limit_history(&mut self, bytes: u64) {
+    pub fn limit_committed_log(&mut self, bytes: u64) {
         self.learner_sync.limit_bytes(bytes);
     }
 

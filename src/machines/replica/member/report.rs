@@ -71,7 +71,7 @@ impl Member {
         };
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
         let follows = matches!(self.role, Role::Following(_)) && !self.settings.observer;
-        let disk_lags = follows && core.journal.last_durable() < core.last_committed.min(core.last_proposed);
+        let disk_lags = follows && core.storage.journal.last_durable() < core.zxids.committed.min(core.zxids.proposed);
         MemberReport {
             me: self.settings.me,
             view: self.settings.view.to_text(),
@@ -89,12 +89,12 @@ impl Member {
                 Vec::new()
             },
             observes: self.settings.observer,
-            sessions: if lists_sessions { core.sessions.iter().collect() } else { Vec::new() },
+            sessions: if lists_sessions { core.sessions.table.iter().collect() } else { Vec::new() },
             pending_proposals,
             leading,
-            disk_lags_at: Some(core.journal.last_durable()).filter(|_| disk_lags),
+            disk_lags_at: Some(core.storage.journal.last_durable()).filter(|_| disk_lags),
             trouble: match self.stalls.is_stalled() {
-                _ if core.snapshots.space.is_full() => Some(DISK_FULL),
+                _ if core.storage.snapshots.space.is_full() => Some(DISK_FULL),
                 true => Some("the server's disk does not answer"),
                 false => (is_serving && self.leases.is_out_of_touch(now.mono))
                     .then_some("the server has lost touch with the quorum"),

@@ -42,7 +42,7 @@ use crate::replica::core::{Admitted, Core, HistoryState, MOVE_XID, sync_echo};
 impl Member {
     /// (1) A request of a client of this server.
     pub(super) fn on_submit(&mut self, submit: Submit, cx: &mut Context<'_>) {
-        if cx.core.failed || self.service() == Service::Nobody {
+        if cx.core.storage.failed || self.service() == Service::Nobody {
             return; // The connection is being closed; an unanswered request is an honest "maybe".
         }
         let session = submit.session;
@@ -71,7 +71,7 @@ impl Member {
         let before = cx.core.waiting.entry_count();
         self.order(&submit, cx);
         if cx.core.waiting.entry_count() > before {
-            self.forwarding.on_ordered(cx.core.last_proposed, submit);
+            self.forwarding.on_ordered(cx.core.zxids.proposed, submit);
         }
     }
 
@@ -105,7 +105,7 @@ impl Member {
             let submit = remote_submit(session, cxid, OpCode::Error, body, ids);
             return core.refuse(&submit, ErrorCode::Unimplemented, now);
         };
-        let lives = core.sessions.contains(session) && !core.sessions.is_closing(session);
+        let lives = core.sessions.table.contains(session) && !core.sessions.table.is_closing(session);
         if op == OpCode::Error {
             // A follower says this of a client of one of its observers. It may not know yet that the session has ended.
             let code = if lives { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired };
@@ -119,7 +119,7 @@ impl Member {
             return core.refuse(&remote_submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
         }
         // Apache waits for the learner's next ping to know that the session lives, and may be too late.
-        core.sessions.vouch(session, core.expiry_clock.now(), None);
+        core.sessions.table.vouch(session, core.sessions.clock.now(), None);
         if op == OpCode::Sync {
             self.send_proposals(cx); // The answer must come behind the proposals before it.
             let leader = self.role.leader();
@@ -127,9 +127,9 @@ impl Member {
         }
         if op == OpCode::CreateSession {
             let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
-            core.session_ids.note_new(session);
-            core.sessions.open(session, timeout_ms, core.expiry_clock.now());
-            core.sessions.set_owner(session, Some(Owner::Learner(link)));
+            core.sessions.ids.note_new(session);
+            core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
+            core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
             let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);
             return core.waiting.push(Entry { zxid, changes, answer: None });
         }
@@ -139,7 +139,7 @@ impl Member {
             return core.end_session_for(session, cxid, &ids, now);
         }
         let submit = remote_submit(session, cxid, op, body, ids);
-        let owner = core.sessions.owner(session);
+        let owner = core.sessions.table.owner(session);
         if owner.is_none() && op != OpCode::CloseSession && self.clients.may_be_local_elsewhere(session, core) {
             return self.order(&submit, cx);
         }
@@ -147,7 +147,7 @@ impl Member {
             return core.refuse(&submit, ErrorCode::SessionExpired, now);
         }
         match owner {
-            None => core.sessions.set_owner(session, Some(Owner::Learner(link))),
+            None => core.sessions.table.set_owner(session, Some(Owner::Learner(link))),
             Some(owner) if owner == Owner::Learner(link) => {}
             Some(_) if reclaim_session(session, link, self.role.learners(), core) => {}
             Some(_) => return core.refuse(&submit, ErrorCode::SessionMoved, now),
@@ -192,8 +192,8 @@ impl Member {
             Err(fault) => return self.leave_role(&format!("transaction {zxid}: {fault}"), cx),
         };
         let record = amended.map_or(record, Bytes::from);
-        cx.core.last_proposed = zxid;
-        if self.settings.logs() && !matches!(cx.core.past, HistoryState::Apart) {
+        cx.core.zxids.proposed = zxid;
+        if self.settings.logs() && !matches!(cx.core.storage.past, HistoryState::Apart) {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);
@@ -239,23 +239,23 @@ impl Member {
             Txn::CreateSession { timeout_ms } => {
                 // The id may also be one that this server gave before its disk was lost.
                 match self.is_in_epoch() {
-                    true => core.session_ids.note_new(header.session),
-                    false => core.session_ids.note(header.session),
+                    true => core.sessions.ids.note_new(header.session),
+                    false => core.sessions.ids.note(header.session),
                 }
-                core.sessions.open(header.session, timeout_ms, core.expiry_clock.at(cx.now.mono));
+                core.sessions.table.open(header.session, timeout_ms, core.sessions.clock.at(cx.now.mono));
                 if let Some(Answer { to, .. }) = &answer {
-                    core.sessions.set_owner(header.session, Some(Owner::Conn(*to)));
+                    core.sessions.table.set_owner(header.session, Some(Owner::Conn(*to)));
                 }
                 if let Some(link) = self.role.following().take_opening(header.session) {
-                    core.sessions.set_owner(header.session, Some(Owner::Learner(link)));
+                    core.sessions.table.set_owner(header.session, Some(Owner::Learner(link)));
                 }
                 upgraded = self.clients.finish_upgrade(header.session, core).then_some(header.session);
             }
             Txn::CloseSession { .. } => {
-                let owner = core.sessions.close(header.session).and_then(Owner::conn);
+                let owner = core.sessions.table.close(header.session).and_then(Owner::conn);
                 self.forwarding.forget(header.session);
                 self.election_hold.forget(header.session);
-                core.ended.iter_mut().for_each(|ended| ended.note(header.session));
+                core.sessions.ended.iter_mut().for_each(|ended| ended.note(header.session));
                 // A client that has closed its session is answered. One whose session has expired is disconnected.
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
@@ -276,7 +276,7 @@ impl Member {
 
     /// (7) Everything durable may be acknowledged, unless memory holds another history than the disk.
     pub(super) fn on_durable(&mut self, cx: &mut Context<'_>) {
-        if let Some(durable) = cx.core.durable() {
+        if let Some(durable) = cx.core.storage.durable() {
             match &mut self.role {
                 Role::Leading(leader) => cx.steps.leader(|out| leader.on_own_durable(&durable, out)),
                 Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
@@ -297,7 +297,7 @@ impl Member {
     /// A quorum has everything up to `zxid` on disk: it is committed.
     pub(super) fn on_quorum(&mut self, zxid: Zxid, record: Bytes, core: &mut Core) {
         core.telemetry.metrics.count(Counter::CommitCount);
-        core.last_committed = zxid;
+        core.zxids.committed = zxid;
         self.learner_sync.push_committed(zxid, record);
     }
 
@@ -314,7 +314,7 @@ impl Member {
         let Some(record) = self.learner_sync.take_uncommitted(zxid) else {
             return self.leave_role("the leader commits out of order", cx);
         };
-        cx.core.last_committed = zxid;
+        cx.core.zxids.committed = zxid;
         following.inform_observers(zxid, &record, designated, cx);
         self.learner_sync.push_committed(zxid, record);
         if self.settings.reconfig.is_some() {

@@ -20,7 +20,7 @@ impl Member {
     /// Takes the notes among the leader's bytes, before the proposals among them are applied.
     pub(super) fn receive_writer_notes(&mut self, cx: &mut Context<'_>) {
         if let Some(records) = self.role.learner().take_writer_notes() {
-            cx.core.writers.on_told(&records, cx.core.last_proposed);
+            cx.core.writers.on_told(&records, cx.core.zxids.proposed);
             self.send_writer_notes(cx);
         }
     }
@@ -36,8 +36,8 @@ impl Member {
     pub(super) fn tick_writer_notes(&mut self, cx: &mut Context<'_>) {
         if self.role.has_learners() && self.role.learners().are_writer_notes_asked() {
             self.send_writer_notes(cx);
-            let Core { writers, last_proposed, .. } = &mut *cx.core;
-            let run = writers.share(*last_proposed);
+            let Core { writers, zxids, .. } = &mut *cx.core;
+            let run = writers.share(zxids.proposed);
             cx.steps.master(|out| self.role.learners().begin_writer_notes(&run, out));
         }
     }

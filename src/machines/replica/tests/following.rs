@@ -133,7 +133,7 @@ fn what_a_leader_keeps_by_diff_is_shown_without_another_write() {
         rig.receive(link, &Packet::bare(if truncates { PacketKind::Trunc } else { PacketKind::Diff }, last));
         assert_eq!(rig.replica.last_committed(), Zxid(ONE + 3), "not before a quorum follows that leader");
         rig.finish(link, 1);
-        assert_eq!((rig.replica.last_committed(), rig.replica.core.last_released), (last, last));
+        assert_eq!((rig.replica.last_committed(), rig.replica.core.zxids.released), (last, last));
     }
 }
 

@@ -188,8 +188,8 @@ fn an_upgrade_keeps_both_timeouts() {
         let again = members.connect(at, 2, first.1, 1500);
         members.submit(at, (again, first.1), 1, OpCode::Create, create("/e", 1));
         members.run(300);
-        assert_eq!(members.replicas[LEADER].core.sessions.timeout_ms(first.1), Some(400));
-        assert_eq!(members.replicas[at].core.sessions.live_timeout_ms(first.1), Some(1500));
+        assert_eq!(members.replicas[LEADER].core.sessions.table.timeout_ms(first.1), Some(400));
+        assert_eq!(members.replicas[at].core.sessions.table.live_timeout_ms(first.1), Some(1500));
         members.alive[at].clear();
         members.run(1000);
         assert_eq!(global(&members), [first.1]);
@@ -395,7 +395,7 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let client = members.client(FOLLOWER, 1, 1000);
     let now = members.now();
     let leader = &mut members.replicas[LEADER];
-    leader.core.sessions.open(client.1, 1000, leader.core.expiry_clock.now());
+    leader.core.sessions.table.open(client.1, 1000, leader.core.sessions.clock.now());
     let (zxid, changes) = leader.core.propose(client.1, Default::default(), &Admitted::create_session(1000), now);
     leader.core.waiting.push(Entry { zxid, changes, answer: None });
     members.run(100);

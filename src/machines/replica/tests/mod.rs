@@ -76,7 +76,7 @@ fn tick_without_touches(replica: &mut Replica, now: Now) {
 }
 
 fn only_session(replica: &Replica) -> SessionId {
-    let mut sessions = replica.core.sessions.iter();
+    let mut sessions = replica.core.sessions.table.iter();
     let (session, _) = sessions.next().expect("a session");
     assert!(sessions.next().is_none());
     session
@@ -93,7 +93,7 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     for ms in (5099..5299).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
         assert!(
-            !replica.core.sessions.is_closing(session) && replica.core.sessions.contains(session),
+            !replica.core.sessions.table.is_closing(session) && replica.core.sessions.table.contains(session),
             "expired at {ms}"
         );
     }
@@ -101,19 +101,19 @@ fn a_session_has_its_whole_timeout_from_the_mail_that_brought_it() {
     connect(&mut replica, 1, session, 200, at(9299));
     for ms in (9299..9499).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
-        assert!(replica.core.sessions.contains(session), "expired at {ms}");
+        assert!(replica.core.sessions.table.contains(session), "expired at {ms}");
     }
     let touches =
         ToReplica::Heard { shard: SHARD, sessions: vec![(session, at(14_499).mono)], through: at(14_499).mono };
     replica.on_mail(touches, at(14_499), &mut Effects::default());
     for ms in (14_499..14_699).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
-        assert!(replica.core.sessions.contains(session), "expired at {ms}");
+        assert!(replica.core.sessions.table.contains(session), "expired at {ms}");
     }
     for ms in (14_699..15_000).step_by(25) {
         tick_without_touches(&mut replica, at(ms));
     }
-    assert!(!replica.core.sessions.contains(session), "and no more than that");
+    assert!(!replica.core.sessions.table.contains(session), "and no more than that");
 }
 
 /// Writes 5,000 small values beside one of a megabyte. Returns the journal's bytes at the beginning of each snapshot.
@@ -141,7 +141,7 @@ fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
         while !out.disk.is_empty() {
             for effect in std::mem::take(&mut out.disk) {
                 if matches!(effect, DiskEffect::SnapshotOpen { .. }) && xid > 0 {
-                    begun.push(replica.core.journal.stats().bytes);
+                    begun.push(replica.core.storage.journal.stats().bytes);
                 }
                 effect.done().into_iter().for_each(|news| replica.on_disk(news, at(1), &mut out));
             }
@@ -203,7 +203,7 @@ fn a_standalone_server_turns_clients_away_when_too_much_waits_for_its_disk() {
         let told = turn(&mut replica, &mut out, DiskMode::Stalls);
         turned_away += told.iter().filter(|kind| matches!(kind, AnswerKind::Hangup)).count();
     }
-    assert!(turned_away > 100 && replica.core.journal.queued_batches() <= limits::JOURNAL_BATCHES_MAX + 1);
+    assert!(turned_away > 100 && replica.core.storage.journal.queued_batches() <= limits::JOURNAL_BATCHES_MAX + 1);
     let answered = turn(&mut replica, &mut out, DiskMode::Answers).len();
     assert_eq!(answered + turned_away, 200);
     write(&mut replica, &mut out, 200);

@@ -92,7 +92,7 @@ fn an_observer_that_does_not_log_goes_on_from_memory() {
     rig.finish(link, 2);
     rig.commit(link, 2 * ONE + 1);
     assert_eq!((rig.logged, rig.replica.last_committed()), (0, Zxid(2 * ONE + 1)));
-    assert_eq!(rig.replica.core.sessions.iter().count(), 7);
+    assert_eq!(rig.replica.core.sessions.table.iter().count(), 7);
 }
 
 #[test]
@@ -104,8 +104,10 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     rig.elect(1);
     let (link, _) = rig.handshake(1);
     // The state of another member at its fourth transaction.
-    let state =
-        ringkeeper_state::snapshot::StreamChunks::new(&leader.replica.core.tree, leader.replica.core.sessions.iter());
+    let state = ringkeeper_state::snapshot::StreamChunks::new(
+        &leader.replica.core.tree,
+        leader.replica.core.sessions.table.iter(),
+    );
     rig.receive(link, &Packet::bare(PacketKind::Snap, Zxid(ONE + 4)));
     for bytes in state {
         rig.receive_bytes(link, &bytes);

@@ -55,30 +55,30 @@ impl Replica {
     /// Whether the regular purge asks what the history needs. The driver then looks at [`Replica::standing`] often.
     #[doc(hidden)]
     pub fn spare_history(&mut self, is_on: bool) {
-        self.core.snapshots.sparing.is_on = is_on;
+        self.core.storage.snapshots.sparing.is_on = is_on;
     }
 
     /// The answer to [`Standing::purge_retains`].
     #[doc(hidden)]
     pub fn on_spared(&mut self, spared: Spared) {
-        let sparing = &mut self.core.snapshots.sparing;
+        let sparing = &mut self.core.storage.snapshots.sparing;
         sparing.answer = sparing.asked.take().map(|_| spared);
     }
 
     /// To be carried out before the disk effects so far.
     #[doc(hidden)]
     pub fn take_succession(&mut self) -> Option<Succession> {
-        self.core.succession.take()
+        self.core.storage.succession.take()
     }
 
     /// `None` while the disk has no history that counts: it is damaged, or being replaced.
     #[doc(hidden)]
     pub fn standing(&self) -> Option<Standing> {
-        let (journal, snapshots) = (&self.core.journal, &self.core.snapshots);
+        let (journal, snapshots) = (&self.core.storage.journal, &self.core.storage.snapshots);
         let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
-        (self.core.past.is_same() && !self.core.is_damaged()).then(|| Standing {
-            durable: self.core.reach(),
-            committed: is_sure.then_some(self.core.last_committed),
+        (self.core.storage.past.is_same() && !self.core.storage.is_damaged()).then(|| Standing {
+            durable: self.core.storage.reach(),
+            committed: is_sure.then_some(self.core.zxids.committed),
             segment: journal.landed_in().map_or(journal.floor(), |(segment, _)| segment),
             is_short: snapshots.space.is_exhausted(snapshots.kept.len() > snapshots.settings.retain_count),
             purge_retains: snapshots.sparing.asked.map(|_| snapshots.settings.retain_count),

@@ -58,7 +58,7 @@ impl Barriers {
                     let pending = PendingSync::Client { session: SessionId::NONE, origin, xid, body: Body::None };
                     return forwarding.sync(request(SessionId::NONE, OpCode::Sync), ids, pending, learner, cx);
                 }
-                let session = *self.nobody.get_or_insert_with(|| cx.core.new_session_id());
+                let session = *self.nobody.get_or_insert_with(|| cx.core.sessions.new_id());
                 let refusal = Some(ErrorCode::BadArguments);
                 let pending = PendingWrite { client: Some(origin), xid, op: OpCode::Sync, timeout_ms: 0, refusal };
                 forwarding.write(request(session, OpCode::Delete), ids, pending, learner, cx);

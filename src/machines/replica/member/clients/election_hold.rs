@@ -107,8 +107,8 @@ impl ElectionHold {
     pub fn abandon(&mut self, core: &mut Core) {
         (self.wait, self.has_missed_moves) = (None, false);
         for session in std::mem::take(&mut self.doubts).into_keys() {
-            if core.client_of(session).is_some() {
-                core.sessions.set_owner(session, None);
+            if core.sessions.client_of(session).is_some() {
+                core.sessions.table.set_owner(session, None);
             }
         }
     }
@@ -118,12 +118,12 @@ impl ElectionHold {
 impl ElectionHold {
     /// The leader has logged that the session has a new connection. Returns the old one, if this member has it.
     pub fn on_moved(&mut self, session: SessionId, core: &mut Core) -> Option<Origin> {
-        match core.sessions.owner(session) {
+        match core.sessions.table.owner(session) {
             Some(Owner::Conn(origin)) => {
                 self.doubts.insert(session, Doubt::Moved);
                 return Some(origin);
             }
-            Some(Owner::Member(_)) => core.sessions.set_owner(session, None),
+            Some(Owner::Member(_)) => core.sessions.table.set_owner(session, None),
             _ => {}
         }
         None
@@ -155,15 +155,16 @@ impl ElectionHold {
     /// A new epoch has begun. Disconnects the sessions with at least this doubt.
     pub fn disconnect_doubtful(&mut self, least: Doubt, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        let is_over = |session: &SessionId, doubt: &mut Doubt| *doubt >= least || core.client_of(*session).is_none();
+        let is_over =
+            |session: &SessionId, doubt: &mut Doubt| *doubt >= least || core.sessions.client_of(*session).is_none();
         for (session, _) in self.doubts.extract_if(.., is_over).collect::<Vec<_>>() {
-            if let Some(origin) = core.client_of(session) {
-                core.sessions.set_owner(session, None);
+            if let Some(origin) = core.sessions.client_of(session) {
+                core.sessions.table.set_owner(session, None);
                 core.answer_now(origin, AnswerKind::Hangup, cx.out);
             }
         }
         if std::mem::take(&mut self.has_missed_moves) {
-            let here = core.sessions.iter().filter(|(session, _)| core.client_of(*session).is_some());
+            let here = core.sessions.table.iter().filter(|(session, _)| core.sessions.client_of(*session).is_some());
             self.doubts.extend(here.map(|(session, _)| (session, Doubt::Unknown)));
         }
     }

@@ -29,21 +29,21 @@ impl Grants {
     pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
         self.0.push_back(Grant {
             to,
-            zxid: cx.core.last_proposed,
-            committed: cx.core.last_committed,
+            zxid: cx.core.zxids.proposed,
+            committed: cx.core.zxids.committed,
             since: Some(cx.now.mono),
         });
     }
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.0.retain(|grant| grant.zxid > cx.core.last_committed);
+        self.0.retain(|grant| grant.zxid > cx.core.zxids.committed);
         let is_due = |since: &mut Instant| {
             cx.now.mono.millis_since(*since) >= WAIT_MS && mark("a reconnection waits for no disk")
         };
         let shown = self
             .0
             .iter_mut()
-            .filter(|grant| !(grant.committed > cx.core.last_released && mark("an early grant waits for the shards")));
+            .filter(|grant| !(grant.committed > cx.core.zxids.released && mark("an early grant waits for the shards")));
         let due = BTreeSet::from_iter(shown.filter_map(|grant| grant.since.take_if(is_due).map(|_| grant.to)));
         if due.is_empty() {
             return;

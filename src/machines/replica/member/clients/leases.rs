@@ -154,7 +154,7 @@ impl Leases {
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
             through: self.through.clone(),
-            confirmed: cx.core.expiry_clock.confirmed(),
+            confirmed: cx.core.sessions.clock.confirmed(),
             observer,
         });
         if observer.is_none() {
@@ -237,11 +237,11 @@ impl Leases {
     pub fn expire_global_sessions(&mut self, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         self.check_earlier_leader(leader, settings, cx.now.mono);
         let core = &mut *cx.core;
-        let (learners, now) = (leader.learners(), core.expiry_clock.now());
-        let through = core.expiry_clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
+        let (learners, now) = (leader.learners(), core.sessions.clock.now());
+        let through = core.sessions.clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
         let past_ms = cx.now.mono.millis_since(self.past_until);
         let unleased_ms = if learners.were_mixed() { 2 * (settings.sync_ms() + settings.tick_ms) } else { 0 };
-        core.sessions.postpone_each(through, now, |sessions, session| {
+        core.sessions.table.postpone_each(through, now, |sessions, session| {
             let (owner, timeout_ms) =
                 (sessions.owner(session), sessions.longest_timeout_ms(session).unwrap_or(0).max(0) as u64);
             let stopped_ms = match (owner, self.claims.get(&session)) {
@@ -276,8 +276,8 @@ impl Leases {
         let server =
             leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter).map(|(_, server)| server);
         for (session, timeout_ms) in sessions {
-            core.sessions.vouch(session, core.expiry_clock.now(), Some(timeout_ms));
-            if core.sessions.owner(session).is_none() && core.sessions.contains(session) {
+            core.sessions.table.vouch(session, core.sessions.clock.now(), Some(timeout_ms));
+            if core.sessions.table.owner(session).is_none() && core.sessions.table.contains(session) {
                 self.claims.entry(session).or_insert(server).take_if(|first| Some(*first) != server);
             }
         }
@@ -291,11 +291,10 @@ impl Leases {
     /// of all touches. In the same epoch only the new ones are due: each return would prolong a dead client's session.
     pub fn claim_sessions(&self, following: &mut Following, core: &Core) {
         let since = self.acknowledged.filter(|(epoch, _)| *epoch == following.epoch()).map(|(_, through)| through);
-        let here = core
-            .sessions
-            .iter()
-            .filter(|(session, _)| core.client_of(*session).is_some() && core.sessions.last_touch(*session) >= since);
-        following.touch(here.filter_map(|(session, _)| Some((session, core.sessions.live_timeout_ms(session)?))));
+        let here = core.sessions.table.iter().filter(|(session, _)| {
+            core.sessions.client_of(*session).is_some() && core.sessions.table.last_touch(*session) >= since
+        });
+        following.touch(here.filter_map(|(session, _)| Some((session, core.sessions.table.live_timeout_ms(session)?))));
     }
 
     /// Notes whether members may still be serving under an earlier leader.
@@ -323,7 +322,7 @@ impl Leases {
             return;
         }
         self.vouched_at = cx.now.mono;
-        let sessions = &mut cx.core.sessions;
+        let sessions = &mut cx.core.sessions.table;
         for (session, _) in Vec::from_iter(sessions.iter()) {
             let owner = sessions.owner(session);
             if let Some((link, _)) = lost
@@ -342,7 +341,7 @@ impl Leases {
 fn disconnect_expiring(sessions: &[SessionId], cx: &mut Context<'_>) {
     // A follower has that proposal, and the hang-up waits for its commit. So may that of an earlier connection.
     let waiting = cx.core.waiting.take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
-    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.client_of(*session)));
+    let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.sessions.client_of(*session)));
     for origin in waiting.into_iter().map(|answer| answer.to).chain(owners) {
         cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }

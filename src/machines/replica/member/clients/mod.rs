@@ -71,11 +71,11 @@ impl Member {
                 cx.core.telemetry.slow.record(requests, ordered_by, cx.now.mono);
             }
             ToReplica::Survey { origin, kind } => {
-                let gathered = cx.core.on_survey(origin, kind, cx.out);
+                let gathered = cx.core.telemetry.on_survey(origin, kind, cx.out);
                 self.answer_survey(gathered, cx);
             }
             ToReplica::Surveyed { ticket, shard, report } => {
-                let gathered = cx.core.on_surveyed(ticket, shard, *report);
+                let gathered = cx.core.telemetry.on_surveyed(ticket, shard, *report);
                 self.answer_survey(gathered, cx);
             }
         }
@@ -91,14 +91,14 @@ impl Member {
     fn on_connect(&mut self, connect: Connect, cx: &mut Context<'_>) {
         let Connect { origin, session, timeout_ms, .. } = connect;
         self.resume_reconfig_of(session, cx);
-        if cx.core.failed {
+        if cx.core.storage.failed {
             return;
         }
         if self.service() == Service::Nobody || self.clients.is_shutting_down() {
             return disconnect(origin, &self.role, cx);
         }
         cx.core.telemetry.on_request();
-        if connect.last_zxid_seen > cx.core.last_committed {
+        if connect.last_zxid_seen > cx.core.zxids.committed {
             // Not "proposed": what only runs ahead in memory must not be promised to anybody.
             return cx.core.answer_now(origin, AnswerKind::Behind, cx.out);
         }
@@ -115,7 +115,7 @@ impl Member {
         match (self.orders(), session) {
             (false, SessionId::NONE) => {
                 self.forwarding.create_session(
-                    cx.core.new_session_id(),
+                    cx.core.sessions.new_id(),
                     timeout_ms,
                     Some(origin),
                     self.role.learner(),
@@ -126,9 +126,9 @@ impl Member {
                 self.forwarding.revalidate(session, timeout_ms, Requester::Client(origin), self.role.learner(), cx)
             }
             (true, SessionId::NONE) => cx.core.connect(&connect, cx.now),
-            (true, _) if cx.core.sessions.renew(session, cx.core.expiry_clock.now(), timeout_ms) => {
+            (true, _) if cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms) => {
                 // Unless it was here before, another member may still have a connection of it.
-                if cx.core.client_of(session).is_none() || self.election_hold.doubts(session) {
+                if cx.core.sessions.client_of(session).is_none() || self.election_hold.doubts(session) {
                     cx.core.log_move(session, cx.now);
                 }
                 self.election_hold.forget(session);
@@ -149,9 +149,9 @@ impl Member {
         cx: &mut Context<'_>,
     ) {
         self.clients.take_local_touches(&mut sessions, cx.core);
-        cx.core.on_touches(shard, &sessions, through);
+        cx.core.sessions.on_touches(shard, &sessions, through);
         if let Role::Following(following) = &mut self.role {
-            let timeout_ms = |session| cx.core.sessions.live_timeout_ms(session);
+            let timeout_ms = |session| cx.core.sessions.table.live_timeout_ms(session);
             following.touch(sessions.iter().filter_map(|(session, _)| Some((*session, timeout_ms(*session)?))));
         }
         self.leases.on_shard_report(shard, through);
@@ -160,7 +160,7 @@ impl Member {
 
     pub(super) fn expire_sessions(&mut self, cx: &mut Context<'_>) {
         // Clients that wait for a new epoch may have reconnected meanwhile.
-        if cx.core.failed || self.holds_clients() || self.defers_requests(cx.now.mono) {
+        if cx.core.storage.failed || self.holds_clients() || self.defers_requests(cx.now.mono) {
             return;
         }
         self.clients.expire_local_sessions(&self.role, cx);
@@ -207,7 +207,7 @@ impl Member {
         self.forwarding.clear();
         cx.core.waiting.forget_answers();
         // A stalled shard may not know of this yet, and submit an old request of such a connection later.
-        cx.core.sessions.disown(self.settings.me);
+        cx.core.sessions.table.disown(self.settings.me);
         self.serve_clients(Service::Nobody, cx);
         self.election_hold.cut.take().into_iter().for_each(|cut| cut.reset_shards(cx.core, cx.out));
     }
@@ -218,10 +218,10 @@ impl Member {
             && matches!(self.role, Role::Looking)
             && self.service() == Service::Nobody
             && self.may_vote
-            && !cx.core.failed
+            && !cx.core.storage.failed
             && self.voting.looking_ms(cx.now.mono) >= READ_ONLY_AFTER_MS_MIN.max(self.settings.tick_ms)
         {
-            tracing::warn!(code = "RK3104", zxid = %cx.core.last_released, "no leader is found: serving read-only clients");
+            tracing::warn!(code = "RK3104", zxid = %cx.core.zxids.released, "no leader is found: serving read-only clients");
             self.serve_clients(Service::ReadOnly, cx);
         }
     }
@@ -284,7 +284,7 @@ impl Member {
         let all_log_moves = !self.keeper_writes.voters().is_empty();
         let (lost, can_hold, can_return) = match &self.role {
             Role::Following(following) => {
-                cx.core.sessions.forget_remote_owners();
+                cx.core.sessions.table.forget_remote_owners();
                 // A master keeps the sessions of a lost observer alive, but only those that it has seen come.
                 let has_master = self.settings.observer && self.settings.observer_master_port.is_some();
                 // The leader ends the old link before it takes the new one, if it can tell that both are of one server.
@@ -311,7 +311,7 @@ impl Member {
             }
         };
         if can_hold && !self.clients.is_shutting_down() {
-            cx.core.sessions.forget_remote_owners();
+            cx.core.sessions.table.forget_remote_owners();
             let first = if can_return && mark("clients are held for the same epoch") { lost } else { lost.next() };
             let can_skip = all_log_moves && mark("clients are held for any later epoch");
             let last = if can_skip { Epoch(i64::MAX) } else { lost.next() };
@@ -334,12 +334,12 @@ impl Member {
 
     /// TRUNC: goes on with a prefix of the history, and with the clients that wait.
     pub(super) fn cut_under_clients(&mut self, state: State, cx: &mut Context<'_>) {
-        let to = state.zxid.max(cx.core.last_committed);
+        let to = state.zxid.max(cx.core.zxids.committed);
         let mut lost = self.forwarding.on_cut(to, cx.core.waiting.cut_behind(to));
         lost.extend(self.grants.take_behind(to));
         let (mut cut, sessions) = cx.core.cut_to(state, &lost, cx.out);
         for it in sessions {
-            let was_local = self.settings.local_sessions && cx.core.session_ids.has_given(it.session);
+            let was_local = self.settings.local_sessions && cx.core.sessions.ids.has_given(it.session);
             if was_local && mark("a cut upgrade is repeated") {
                 self.clients.repeat_upgrade(&it, &mut self.forwarding, cx.core);
             } else {
@@ -347,7 +347,7 @@ impl Member {
             }
         }
         self.read_view(cx.core, cx.now, cx.out);
-        self.learner_sync.restart(cx.core.last_proposed);
+        self.learner_sync.restart(cx.core.zxids.proposed);
         cut.copy_tree(cx.core);
         self.election_hold.cut = Some(Box::new(cut));
         lost.into_iter().for_each(|origin| cx.core.answer_now(origin, AnswerKind::Hangup, cx.out));

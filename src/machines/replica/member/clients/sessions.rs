@@ -54,7 +54,7 @@ impl Clients {
     /// The connection of this server that has the session, be that a global or a local one.
     #[inline]
     pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
-        core.client_of(session).or_else(|| self.local.owner(session))
+        core.sessions.client_of(session).or_else(|| self.local.owner(session))
     }
 
     /// Tells the shards, which close their connections. Local sessions end.
@@ -81,7 +81,7 @@ impl Clients {
     /// Tells the shard if a client asks for a longer timeout than its session was opened with.
     pub fn tell_opening_timeout(&self, connect: &Connect, cx: &mut Context<'_>) {
         let Connect { origin, session, .. } = *connect;
-        let opened_ms = cx.core.sessions.timeout_ms(session).or_else(|| self.local.opened_ms(session));
+        let opened_ms = cx.core.sessions.table.timeout_ms(session).or_else(|| self.local.opened_ms(session));
         if let Some(timeout_ms) = opened_ms.filter(|opened_ms| *opened_ms < connect.timeout_ms) {
             cx.out.mail.push((origin.shard, ToShard::Opened { conn: origin.conn, timeout_ms }));
         }
@@ -99,13 +99,13 @@ impl Clients {
         let core = &mut cx.core;
         let Connect { origin, session, timeout_ms, .. } = *connect;
         if session == SessionId::NONE && settings.local_sessions {
-            let session = core.new_session_id();
-            self.local.open(session, timeout_ms, origin, core.expiry_clock.now());
+            let session = core.sessions.new_id();
+            self.local.open(session, timeout_ms, origin, core.sessions.clock.now());
             core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
             return true;
         }
         if self.local.is_local(session) {
-            if let Some(before) = self.local.renew(session, timeout_ms, origin, core.expiry_clock.now()) {
+            if let Some(before) = self.local.renew(session, timeout_ms, origin, core.sessions.clock.now()) {
                 disconnect(before, role, cx);
             }
             cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
@@ -133,7 +133,7 @@ impl Clients {
             // Any other session takes a transaction. (Apache answers a new one with a bare reply header: UB-15.)
             return disconnect(origin, role, cx);
         }
-        if session != SessionId::NONE && cx.core.sessions.contains(session) {
+        if session != SessionId::NONE && cx.core.sessions.table.contains(session) {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::info!(%session, left_out, "a session of the ensemble is not renewed by a read-only server");
             }
@@ -141,7 +141,7 @@ impl Clients {
         }
         if !self.connect_locally(connect, role, forwarding, settings, cx) {
             // Another member's session may just not have reached this one.
-            let is_own = cx.core.session_ids.has_given(session);
+            let is_own = cx.core.sessions.ids.has_given(session);
             cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
         }
     }
@@ -152,13 +152,13 @@ impl Clients {
         // A server that also knows other members' clients keeps the owner until the session is renewed: a request may
         // still be on its way from the member where the client was before, and must be seen to come too late.
         if !role.orders() && !role.is_observer_master() {
-            core.on_gone(session, origin);
+            core.sessions.on_gone(session, origin);
         }
     }
 
     /// Touches the local ones among these sessions, and leaves the others in the list.
     pub fn take_local_touches(&mut self, sessions: &mut Vec<(SessionId, Instant)>, core: &Core) {
-        sessions.retain(|(session, seen)| !self.local.hear(*session, core.expiry_clock.at(*seen)));
+        sessions.retain(|(session, seen)| !self.local.hear(*session, core.sessions.clock.at(*seen)));
     }
 
     /// Makes a local session a global one if this request creates an ephemeral znode. Returns the client's error where
@@ -196,8 +196,8 @@ impl Clients {
     /// The session is an upgrading one again.
     pub fn repeat_upgrade(&mut self, cut: &CutSession, forwarding: &mut Forwarding, core: &Core) {
         let CutSession { session, origin, opened_ms, live_ms } = *cut;
-        self.local.open(session, opened_ms, origin, core.expiry_clock.now());
-        self.local.renew(session, live_ms, origin, core.expiry_clock.now());
+        self.local.open(session, opened_ms, origin, core.sessions.clock.now());
+        self.local.renew(session, live_ms, origin, core.sessions.clock.now());
         self.local.upgrade(session);
         forwarding.repeat_upgrade(session, opened_ms);
     }
@@ -205,7 +205,7 @@ impl Clients {
     /// On the leader: logs a session whose upgrade has begun.
     pub fn order_upgrade(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        core.sessions.open(session, timeout_ms, core.expiry_clock.now());
+        core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
         self.finish_upgrade(session, core);
         let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);
         core.waiting.push(Entry { zxid, changes, answer: None });
@@ -214,8 +214,8 @@ impl Clients {
     /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
     pub fn finish_upgrade(&mut self, session: SessionId, core: &mut Core) -> bool {
         let Some(upgraded) = self.local.upgraded(session) else { return false };
-        core.sessions.touch(session, core.expiry_clock.now(), upgraded.live_timeout_ms);
-        core.sessions.set_owner(session, upgraded.owner.map(Owner::Conn));
+        core.sessions.table.touch(session, core.sessions.clock.now(), upgraded.live_timeout_ms);
+        core.sessions.table.set_owner(session, upgraded.owner.map(Owner::Conn));
         true
     }
 
@@ -253,7 +253,7 @@ impl Clients {
 
     /// Ends the local sessions whose silence every shard has confirmed.
     pub fn expire_local_sessions(&mut self, role: &Role, cx: &mut Context<'_>) {
-        for (session, owner) in self.local.expired(cx.core.expiry_clock.confirmed()) {
+        for (session, owner) in self.local.expired(cx.core.sessions.clock.confirmed()) {
             let telemetry = &mut cx.core.telemetry;
             telemetry.metrics.count(Counter::StaleSessionsExpired);
             if let Some(left_out) = telemetry.session_log.allow(cx.now.mono) {
@@ -267,8 +267,8 @@ impl Clients {
 
     /// Whether a session has this id, or has had it a moment ago. A learner's own local session does not count.
     pub fn is_id_taken(&self, session: SessionId, core: &Core) -> bool {
-        let has_ended = core.ended.as_ref().is_some_and(|ended| ended.contains(session));
-        has_ended || core.sessions.contains(session) || self.local.is_local(session)
+        let has_ended = core.sessions.ended.as_ref().is_some_and(|ended| ended.contains(session));
+        has_ended || core.sessions.table.contains(session) || self.local.is_local(session)
     }
 
     /// Whether the session may own ephemeral znodes; if not, the error for its client.
@@ -278,7 +278,7 @@ impl Clients {
         settings: &EnsembleSettings,
         core: &Core,
     ) -> Result<(), ErrorCode> {
-        if !settings.local_sessions || core.sessions.contains(session) {
+        if !settings.local_sessions || core.sessions.table.contains(session) {
             Ok(())
         } else if self.local.is_local(session) {
             Err(ErrorCode::EphemeralOnLocalSession)
@@ -292,9 +292,9 @@ impl Clients {
     /// this server's own making: those it would know. Nor one that has ended. (ZK: LeaderSessionTracker.checkSession
     /// tells its own by the top byte, which a learner may share.)
     pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
-        let may_live = core.ended.as_ref().is_some_and(|ended| !ended.contains(session));
-        let is_own = core.session_ids.has_given(session) || self.local.is_local(session);
-        may_live && !is_own && !core.sessions.contains(session)
+        let may_live = core.sessions.ended.as_ref().is_some_and(|ended| !ended.contains(session));
+        let is_own = core.sessions.ids.has_given(session) || self.local.is_local(session);
+        may_live && !is_own && !core.sessions.table.contains(session)
     }
 }
 

@@ -39,34 +39,36 @@ impl Member {
     /// Begins to vote once nothing is on its way to the disk: then memory, disk and vote agree.
     pub(super) fn look_when_at_rest(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        let at_rest =
-            core.journal.is_idle() && self.epochs.are_written() && core.files_before_next_batch == 0 && !core.failed;
+        let at_rest = core.storage.journal.is_idle()
+            && self.epochs.are_written()
+            && core.storage.files_before_next_batch == 0
+            && !core.storage.failed;
         // Even an empty history gets a batch first: the next start would take an epoch without one for damage.
-        let at_rest = at_rest && (core.has_landed || core.is_damaged());
+        let at_rest = at_rest && (core.storage.has_landed || core.storage.is_damaged());
         if !matches!(self.role, Role::Resting) || !at_rest || self.voting.is_paused(cx.now.mono) {
             return;
         }
-        if !core.past.is_same() {
-            return core.reload_if_apart(cx.out);
+        if !core.storage.past.is_same() {
+            return core.storage.reload_if_apart(cx.out);
         }
         if self.voting.is_tree_tainted() {
-            return core.request_reload(Reload::All, cx.out);
+            return core.storage.request_reload(Reload::All, cx.out);
         }
-        if core.snapshots.space.prevents_role() {
+        if core.storage.snapshots.space.prevents_role() {
             return;
         }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put
         // something there that was never committed, the next one cuts it, and the observer asks for a snapshot.
         let logs = self.settings.logs();
-        let last = if logs { core.journal.last_durable() } else { core.last_proposed };
+        let last = if logs { core.storage.journal.last_durable() } else { core.zxids.proposed };
         let current = self.epochs.current();
         if Epoch::of(last) > current && self.may_vote && logs {
             // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
             // server is the voter that it was before (spec: quorum 1, 25 E-1).
             tracing::warn!(code = "RK3202", %last, epoch = current.0, "cutting what belongs to an epoch never adopted");
-            return core.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
+            return core.storage.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
         }
-        core.last_proposed = last;
+        core.zxids.proposed = last;
         self.learner_sync.keep_uncommitted();
         let announced = self.epoch_change.next_leader(self.voting.leader());
         if let Some(leader) = announced.or(self.voting.take_appointment().filter(|_| self.may_vote)) {
@@ -75,7 +77,7 @@ impl Member {
         }
         self.role = Role::Looking;
         core.telemetry.metrics.count(Counter::LookingCount);
-        let durable = core.durable().filter(|_| self.may_vote);
+        let durable = core.storage.durable().filter(|_| self.may_vote);
         let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
         tracing::info!(on_disk, epoch = current.0, "looking for a leader");
         self.voting.look(durable.as_ref(), current, self.is_newcomer, &self.settings, cx);
@@ -106,9 +108,9 @@ impl Member {
             following.sync.on_supporter(from);
         }
         let newer = self.voting.election_mut().newer_view(from, &notification);
-        if let Some(view) = newer.filter(|_| is_looking && cx.core.files_before_next_batch == 0) {
+        if let Some(view) = newer.filter(|_| is_looking && cx.core.storage.files_before_next_batch == 0) {
             self.activate(&view, cx);
-            let durable = cx.core.durable().filter(|_| self.may_vote);
+            let durable = cx.core.storage.durable().filter(|_| self.may_vote);
             self.voting.look(durable.as_ref(), self.epochs.current(), self.is_newcomer, &self.settings, cx);
         }
         let expected = if from == self.voting.leader() { PeerState::Leading } else { PeerState::Following };
@@ -202,7 +204,7 @@ impl Member {
         if self.is_newcomer && file == EpochFile::Current && epoch > Epoch::ZERO {
             // This disk must never look empty again, even if nobody writes anything in this epoch.
             self.is_newcomer = false;
-            cx.core.start_first_snapshot(epoch.0, cx.now, cx.out);
+            cx.core.disk().start_first_snapshot(epoch.0, cx.now, cx.out);
         }
         match (&mut self.role, file) {
             (Role::Leading(leader), EpochFile::Accepted) => cx.steps.leader(|out| leader.on_promised(now, out)),
@@ -231,11 +233,11 @@ impl Member {
     pub(super) fn release_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         self.check_election_hold(epoch, cx);
         let (core, begin) = (&mut cx.core, epoch.begin());
-        if begin > core.last_released {
+        if begin > core.zxids.released {
             core.waiting.begin_epoch(begin);
         }
-        core.last_committed = core.last_committed.max(begin);
-        self.activate_through(cx.core.last_committed, None, cx);
+        core.zxids.committed = core.zxids.committed.max(begin);
+        self.activate_through(cx.core.zxids.committed, None, cx);
         self.membership.release_view(&self.settings, cx);
         cx.core.release(cx.out);
     }
@@ -243,7 +245,9 @@ impl Member {
     pub(super) fn tick_role(&mut self, cx: &mut Context<'_>) {
         // While a new history gets its name on disk, the journal writes nothing. A long queue is then no fault of the
         // disk.
-        if cx.core.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX && !cx.core.past.is_publishing() {
+        if cx.core.storage.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX
+            && !cx.core.storage.past.is_publishing()
+        {
             self.leave_role("this server's disk is too far behind: more waits for it than may", cx);
         }
         self.false_alarms.tick(self.orders(), cx.now.mono);
@@ -292,7 +296,7 @@ impl Member {
         } else {
             self.disconnect_all(cx);
         }
-        cx.core.give_up_publishing(cx.out);
+        cx.core.disk().give_up_publishing(cx.out);
         self.look_when_at_rest(cx);
     }
 
@@ -312,7 +316,7 @@ impl Member {
         for (zxid, record) in cx.core.proposals.unsent.drain(..) {
             self.learner_sync.on_logged(zxid, record);
         }
-        cx.core.writers.end(cx.core.last_proposed);
+        cx.core.writers.end(cx.core.zxids.proposed);
         self.diagnostics.on_role_ended(cx.now.mono);
         self.epoch_change.on_role_ended();
         self.voting.resign();
@@ -353,12 +357,12 @@ impl Member {
     }
 
     pub(super) fn on_space_news(&mut self, news: RoomNews, cx: &mut Context<'_>) {
-        cx.core.on_room(news, cx.now);
-        cx.core.on_room_for_history(news, cx.now, cx.out);
-        if cx.core.has_lost_its_snapshot() {
+        cx.core.disk().on_room(news, cx.now);
+        cx.core.disk().on_room_for_history(news, cx.now, cx.out);
+        if cx.core.storage.has_lost_its_snapshot() {
             // The old history still counts. The new one is fetched again when there is room for it.
             self.leave_role(DISK_FULL, cx);
-            cx.core.give_up_publishing(cx.out);
+            cx.core.disk().give_up_publishing(cx.out);
         }
         self.manage_space(cx);
     }
@@ -366,16 +370,17 @@ impl Member {
     /// Tells the core what it may delete to make room (`core/space.rs`), and gives the role up if the disk is full.
     pub(super) fn manage_space(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        core.snapshots.space.lack.file &= !self.epochs.are_written() || core.files_before_next_batch > 0;
+        core.storage.snapshots.space.lack.file &=
+            !self.epochs.are_written() || core.storage.files_before_next_batch > 0;
         // A member that may not vote with its files deletes none.
         let has_history = self.may_vote && !self.is_newcomer;
         // After a start the whole log counts as committed, though its end may not be. So the last snapshot but one
         // stays outside an epoch, unless no epoch can be reached without its room. Then the newest one counts, because
         // only a leader could tell of its commit. A cut that then fails is healed by the leader's snapshot.
-        let committed = match (self.is_in_epoch(), core.snapshots.space.is_full()) {
-            (true, _) => core.last_committed,
-            (false, true) if mark("a full member without a leader keeps one snapshot") => core.last_proposed,
-            (false, _) => core.last_committed.min(core.snapshots.newest_but_one()),
+        let committed = match (self.is_in_epoch(), core.storage.snapshots.space.is_full()) {
+            (true, _) => core.zxids.committed,
+            (false, true) if mark("a full member without a leader keeps one snapshot") => core.zxids.proposed,
+            (false, _) => core.zxids.committed.min(core.storage.snapshots.newest_but_one()),
         };
         let is_unadopted = has_history && self.is_unadopted(core);
         let leeway = SpacePolicy {
@@ -383,10 +388,13 @@ impl Member {
             may_snapshot: has_history && self.settings.logs() && !is_unadopted,
             is_unadopted,
         };
-        core.manage_space(leeway, cx.now, cx.out);
-        if core.snapshots.space.is_full() {
+        core.disk().manage_space(leeway, cx.now, cx.out);
+        if core.storage.snapshots.space.is_full() {
             self.leave_role(DISK_FULL, cx);
-            if matches!(self.role, Role::Resting) && cx.core.fall_back_to_disk(is_unadopted, cx.out) && is_unadopted {
+            if matches!(self.role, Role::Resting)
+                && cx.core.disk().fall_back_to_disk(is_unadopted, cx.out)
+                && is_unadopted
+            {
                 // The same transactions would not fit the next time either. The leader's snapshot may.
                 self.dialler.ask_for_snapshot();
             }

@@ -58,12 +58,15 @@ impl DiskStalls {
         let (core, now) = (&*cx.core, cx.now.mono);
         let elapsed_ms = now.millis_since(std::mem::replace(&mut self.last_tick, now)).min(ELAPSED_MS_MAX);
         let before_ms = self.longest_ms();
-        let writes_files = !epochs.are_written() || core.files_before_next_batch > 0;
-        self.journal_ms =
-            if core.journal.is_writing() && core.past.is_same() { self.journal_ms + elapsed_ms } else { 0 };
+        let writes_files = !epochs.are_written() || core.storage.files_before_next_batch > 0;
+        self.journal_ms = if core.storage.journal.is_writing() && core.storage.past.is_same() {
+            self.journal_ms + elapsed_ms
+        } else {
+            0
+        };
         self.files_ms = if writes_files { self.files_ms + elapsed_ms } else { 0 };
         let waited_ms = self.longest_ms();
-        if waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS && !core.snapshots.space.is_blocked() {
+        if waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS && !core.storage.snapshots.space.is_blocked() {
             let disk = if self.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             tracing::warn!(
                 code = "RK3111",

@@ -15,15 +15,15 @@ pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &E
     let core = &*cx.core;
     let servers = leader.learners().homes();
     let home = |(session, _)| {
-        let server = match core.sessions.owner(session)? {
+        let server = match core.sessions.table.owner(session)? {
             Owner::Conn(_) => settings.me,
             // If its link is long forgotten, no member may speak for it before its client comes back.
             Owner::Learner(link) => servers.get(&link).copied().unwrap_or(ServerId(-1)),
             Owner::Member(server) => server,
         };
-        Some(Home { session, server, timeout_ms: core.sessions.longest_timeout_ms(session)? })
+        Some(Home { session, server, timeout_ms: core.sessions.table.longest_timeout_ms(session)? })
     };
-    let homes: Vec<Home> = core.sessions.iter().filter_map(home).collect();
+    let homes: Vec<Home> = core.sessions.table.iter().filter_map(home).collect();
     for part in homes.chunks(settings.field_bytes_max / Home::BYTES) {
         cx.steps.leader(|out| leader.send_session_homes(successor, part, out));
     }
@@ -32,10 +32,10 @@ pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &E
 /// On the successor, `me`: takes over what the leader knows of these sessions.
 pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
     for &Home { session, server, timeout_ms } in homes {
-        let is_here = server == me && core.sessions.owner(session).is_some();
+        let is_here = server == me && core.sessions.table.owner(session).is_some();
         // The leader may not know yet what a connection of this server has negotiated.
-        let own_ms = core.sessions.live_timeout_ms(session).filter(|_| is_here);
-        let lives = core.sessions.touch(session, core.expiry_clock.now(), timeout_ms.max(own_ms.unwrap_or(0)));
+        let own_ms = core.sessions.table.live_timeout_ms(session).filter(|_| is_here);
+        let lives = core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms.max(own_ms.unwrap_or(0)));
         if lives && !is_here {
             core.give_session(session, Owner::Member(server));
         }
@@ -44,10 +44,10 @@ pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
 
 /// Gives the session to `link` if that is the new link of its home. Returns whether it is.
 pub fn reclaim_session(session: SessionId, link: LinkId, learners: &Learners, core: &mut Core) -> bool {
-    let Some(Owner::Member(home)) = core.sessions.owner(session) else { return false };
+    let Some(Owner::Member(home)) = core.sessions.table.owner(session) else { return false };
     let is_home = learners.servers().any(|server| server == (link, home));
     if is_home {
-        core.sessions.set_owner(session, Some(Owner::Learner(link)));
+        core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
     }
     is_home
 }

@@ -178,7 +178,7 @@ impl Member {
     /// All that was ordered is committed, and `next` could begin. Returns the epoch to begin; `None` until the backup
     /// is on disk.
     fn restore_before(&mut self, next: Epoch, cx: &mut Context<'_>) -> Option<Epoch> {
-        let last = cx.core.last_proposed;
+        let last = cx.core.zxids.proposed;
         match &cx.core.restore {
             Restore::Waiting(state) if state.zxid > last => Some(next.max(Epoch::of(state.zxid).next())),
             Restore::Waiting(_) => {
@@ -186,11 +186,11 @@ impl Member {
                 cx.core.release(cx.out);
                 cx.core.swap_for_backup(cx.out);
                 self.forget_history(cx);
-                cx.core.set_history_aside(cx.out);
-                cx.core.publish(self.epochs.current().0, cx.now, cx.out);
+                cx.core.storage.set_history_aside(cx.out);
+                cx.core.disk().publish(self.epochs.current().0, cx.now, cx.out);
                 None
             }
-            Restore::Writing if !cx.core.past.is_same() => None,
+            Restore::Writing if !cx.core.storage.past.is_same() => None,
             Restore::Writing => {
                 cx.core.restore = Restore::Spreading(last);
                 self.diagnostics.on_restored(cx.now);

@@ -118,7 +118,7 @@ impl EpochChange {
     pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Option<Overdue> {
         let now = cx.now.mono;
         let Some(hold) = &mut self.hold else {
-            if matches!(role, Role::Leading(leader) if self.is_due(leader, cx.core.last_proposed, settings, now)) {
+            if matches!(role, Role::Leading(leader) if self.is_due(leader, cx.core.zxids.proposed, settings, now)) {
                 self.hold_clients(now);
             }
             return None;
@@ -162,7 +162,7 @@ impl EpochChange {
     pub fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
         let Some(hold) = self.hold.as_ref().filter(|hold| hold.next.is_none()) else { return false };
         let waits_for_all = cx.now.mono.millis_since(hold.began) < LAG_MS_MAX;
-        cx.core.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
+        cx.core.storage.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
     }
 
     /// The old epoch has ended for this server. Tells its learners, if it has any.
@@ -173,7 +173,7 @@ impl EpochChange {
             // Sessions stay with the member that their clients are connected to, though its next link has another
             // number.
             let servers = learners.homes();
-            cx.core.sessions.unlink(|link| servers.get(&link).copied());
+            cx.core.sessions.table.unlink(|link| servers.get(&link).copied());
             self.told = learners.servers().map(|(_, server)| server).collect();
         }
         if let Some(hold) = &mut self.hold {

@@ -186,14 +186,14 @@ impl LearnerSync {
     fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
         let core = &*cx.core;
         let through = self.history.oldest().unwrap_or(self.history.last());
-        let segments = core.journal.segments_from(after);
-        if segments.is_empty() || through > core.journal.last_durable() {
+        let segments = core.storage.journal.segments_from(after);
+        if segments.is_empty() || through > core.storage.journal.last_durable() {
             return None;
         }
         // ZK: ZKDatabase.calculateTxnLogSizeLimit, where 0 is no limit.
-        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.len());
+        let snapshot_bytes = stream::bytes(&core.tree, core.sessions.table.len());
         let bytes_max = if factor == 0.0 { u64::MAX } else { (snapshot_bytes as f64 * factor) as u64 };
-        Some(StretchOrder { link, journal: core.journal.identity(), segments, after, through, bytes_max })
+        Some(StretchOrder { link, journal: core.storage.journal.identity(), segments, after, through, bytes_max })
     }
 
     /// Nothing is sent until the stretch is known to be there. But all that is committed from here on is queued for the
@@ -314,11 +314,11 @@ impl LearnerSync {
 pub fn send_snapshot(link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Option<Zxid> {
     admit_sync(link, SyncKind::Snap, role.learners(), cx)?;
     let core = &mut *cx.core;
-    let zxid = core.last_proposed;
+    let zxid = core.zxids.proposed;
     core.telemetry.metrics.count(Counter::SnapCount);
     tracing::info!(mode = "Snap", %zxid, znodes = core.tree.znode_count(), "synchronizing a learner");
     // The state is only frozen now. It is encoded as fast as the learner takes the bytes.
-    let state = StreamChunks::new(&core.tree, core.sessions.iter());
+    let state = StreamChunks::new(&core.tree, core.sessions.table.iter());
     let snap = Packet::bare(PacketKind::Snap, zxid).to_bytes();
     let committed = role.last_committed();
     cx.steps.master(|out| role.learners().feed_snapshot(link, (zxid, committed), snap, state, out));

@@ -44,7 +44,7 @@ impl Member {
             accepted: self.epochs.accepted().0,
             announced: self.epoch_change.announced().map(|epoch| epoch.0),
             current: self.epochs.current().0,
-            last: cx.core.durable().expect("nobody votes for a server that has not said what is on its disk"),
+            last: cx.core.storage.durable().expect("nobody votes for a server that has not said what is on its disk"),
             has_oracle: settings.election.has_oracle,
         };
         let (views, limits) = (self.views(), settings.learner_limits());
@@ -87,15 +87,15 @@ impl Member {
         self.on_epoch_begun(epoch, cx);
         let core = &mut cx.core;
         // Parity SE-15.
-        core.sessions.restart(core.expiry_clock.now());
-        core.last_proposed = epoch.begin();
-        core.writers.begin(Source::Ordering, core.last_proposed, cx.now.mono);
+        core.sessions.table.restart(core.sessions.clock.now());
+        core.zxids.proposed = epoch.begin();
+        core.writers.begin(Source::Ordering, core.zxids.proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
         // An ephemeral without a session would stay for ever. ZooKeeper drops it silently on the leader; a transaction
         // keeps the replicas alike (spec: quorum 11).
         let core = &mut cx.core;
         let orphans: Vec<SessionId> =
-            core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.contains(*owner)).collect();
+            core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.table.contains(*owner)).collect();
         for session in orphans {
             tracing::warn!(code = "RK3204", %session, "ephemerals of a session that does not exist: closing it");
             core.end_session(session, Xid::default(), AnswerKind::Hangup, cx.now);
@@ -119,7 +119,7 @@ impl Member {
         self.resume_reconfig_of(session, cx);
         let core = &mut *cx.core;
         core.telemetry.metrics.count(Counter::RevalidateCount);
-        let valid = core.sessions.renew(session, core.expiry_clock.now(), timeout_ms);
+        let valid = core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
         if valid {
             core.give_session(session, Owner::Learner(link));
             core.log_move(session, cx.now);
@@ -188,7 +188,7 @@ impl Member {
                 tracing::info!(%server, zxid = %learner_last, "learner synchronizes");
                 if self.orders() && self.role.learners().holds_clients(link) {
                     let homes = self.role.learners().homes();
-                    cx.core.sessions.unlink(|old| homes.get(&old).copied().filter(|home| *home == server));
+                    cx.core.sessions.table.unlink(|old| homes.get(&old).copied().filter(|home| *home == server));
                 }
                 self.synchronize(link, learner_last, cx);
             }

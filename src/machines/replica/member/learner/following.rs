@@ -131,9 +131,9 @@ impl Following {
     /// TRUNC: everything above `to` has to go. Memory is read again from disk up to there.
     pub fn truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let core = &mut cx.core;
-        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.last_proposed, "synchronizing: cutting what was never committed");
-        if to != core.journal.last_durable() || to != core.last_proposed {
-            return core.request_reload(Reload::Through(to), cx.out);
+        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.zxids.proposed, "synchronizing: cutting what was never committed");
+        if to != core.storage.journal.last_durable() || to != core.zxids.proposed {
+            return core.storage.request_reload(Reload::Through(to), cx.out);
         }
         self.keep_history(to);
         cx.steps.learner(|out| self.learner.on_truncated(cx.now.mono, out));
@@ -177,7 +177,7 @@ impl Following {
 
     /// Does nothing while a list of servers is being written.
     pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        if cx.core.files_before_next_batch == 0 {
+        if cx.core.storage.files_before_next_batch == 0 {
             std::mem::take(&mut self.pings).into_iter().for_each(|zxid| self.pong(zxid, settings, cx));
         }
     }
@@ -204,7 +204,7 @@ impl Following {
     pub fn serve_observers(&mut self, identity: Option<Identity>, settings: &EnsembleSettings, cx: &Context<'_>) {
         if settings.observer_master_port.is_some() && !settings.observer {
             let (view, limits) = (settings.view.clone(), settings.observer_limits());
-            let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.last_committed, cx.now.mono);
+            let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.zxids.committed, cx.now.mono);
             master.learners_mut().set_identity(identity);
             self.master = Some(Box::new(master));
         }

@@ -224,7 +224,7 @@ impl Forwarding {
             return self.sync(request, ids, PendingSync::Observer(link), &mut following.learner, cx);
         }
         let session = request.session;
-        let moved = cx.core.sessions.owner(session).is_some_and(|owner| owner != Owner::Learner(link))
+        let moved = cx.core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link))
             && !reclaim_session(session, link, following.master().learners(), cx.core);
         // The upgrade of a local session is the observer's own request, not its client's.
         let is_upgrade = request.op == OpCode::CreateSession.code();
@@ -268,7 +268,7 @@ impl Forwarding {
 
     #[inline]
     pub fn forget_released(&mut self, core: &Core) {
-        while self.proposed.pop_front_if(|(zxid, _)| *zxid <= core.last_released).is_some() {}
+        while self.proposed.pop_front_if(|(zxid, _)| *zxid <= core.zxids.released).is_some() {}
         // A sync has no zxid of its own, but each request has one entry.
         while self.ordered.len() > core.waiting.entry_count() {
             self.ordered.pop_front();
@@ -282,7 +282,7 @@ impl Forwarding {
             let key = (submit.origin, submit.xid.0, *zxid);
             if submit.op == OpCode::Sync {
                 syncs.insert(key, 0);
-            } else if *zxid > cx.core.last_released && mark("a deposed leader tells writes from syncs") {
+            } else if *zxid > cx.core.zxids.released && mark("a deposed leader tells writes from syncs") {
                 writes.insert(key);
             }
         }
@@ -314,7 +314,7 @@ impl Forwarding {
             }
         }
         let others = cx.core.waiting.take_unconfirmed();
-        cx.core.waiting.push_overtaken(self.take_overtaken_syncs(cx.core.last_committed));
+        cx.core.waiting.push_overtaken(self.take_overtaken_syncs(cx.core.zxids.committed));
         for Answer { to, .. } in others.into_iter().filter(|it| it.to != Origin::barrier(it.to.shard)) {
             cx.core.answer_now(to, AnswerKind::Hangup, cx.out);
         }
@@ -443,8 +443,8 @@ impl Forwarding {
         // Another connection's transaction does not show how far the leader has read this member's requests.
         let has_lost_session = || {
             let client = sent.as_ref().and_then(|(_, pending)| pending.client);
-            core.sessions.contains(header.session)
-                && core.client_of(header.session) != client
+            core.sessions.table.contains(header.session)
+                && core.sessions.client_of(header.session) != client
                 && mark("the write of a former connection answers no sync")
         };
         if let Some(place) = place
@@ -491,7 +491,7 @@ impl Forwarding {
         if core.settings.audits
             && let LeaderRequest::Forwarded(Forwarded { session, body, .. }, ids) = &asked
         {
-            core.note(
+            core.waiting.note_for_audit(
                 &Submit { origin, session: *session, xid, op, body: body.clone(), ids: ids.clone() },
                 header.zxid,
                 &answer,
@@ -574,11 +574,11 @@ impl Forwarding {
             }
         }
         let core = &mut *cx.core;
-        match (requester, valid, core.sessions.contains(session)) {
+        match (requester, valid, core.sessions.table.contains(session)) {
             (Requester::Client(origin), true, true) => {
                 core.give_session(session, Owner::Conn(origin));
-                core.sessions.touch(session, core.expiry_clock.now(), timeout_ms);
-                if last_move > core.last_committed {
+                core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
+                if last_move > core.zxids.committed {
                     core.answer(origin, AnswerKind::Granted { session, timeout_ms });
                     grants.on_queued(origin, cx);
                 } else {

@@ -51,7 +51,7 @@ impl Member {
         let summary = Summary {
             accepted: self.epochs.accepted().0,
             current: self.epochs.current().0,
-            last: if has_history { cx.core.last_proposed } else { Zxid::NONE },
+            last: if has_history { cx.core.zxids.proposed } else { Zxid::NONE },
             cannot_cut: self.dialler.take_snapshot_request(),
             config_version: settings.view.version,
         };
@@ -75,8 +75,8 @@ impl Member {
             LearnerEffect::Promise { epoch } => self.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
             LearnerEffect::Adopt { epoch } => self.adopt_epoch(Epoch(epoch), cx),
             LearnerEffect::Diff => {
-                tracing::info!(mode = "Diff", after = %cx.core.last_proposed, "synchronizing");
-                self.role.following().keep_history(cx.core.last_proposed);
+                tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
+                self.role.following().keep_history(cx.core.zxids.proposed);
             }
             LearnerEffect::Truncate { to } => self.on_truncate(to, cx),
             LearnerEffect::Proposal { zxid, record } if self.is_rejoining() => self.on_repeated(zxid, record, cx),
@@ -148,8 +148,8 @@ impl Member {
         let committed = self.role.following().on_up_to_date(epoch, &self.settings, cx);
         self.on_epoch_begun(epoch, cx);
         self.learner_sync.commit_through(epoch, committed);
-        cx.core.last_committed = cx.core.last_committed.max(committed);
-        cx.core.writers.begin(Source::OwnClients, cx.core.last_proposed, cx.now.mono);
+        cx.core.zxids.committed = cx.core.zxids.committed.max(committed);
+        cx.core.writers.begin(Source::OwnClients, cx.core.zxids.proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
         self.check_announced(epoch, cx);
         self.serve_clients(Service::Everybody, cx);
@@ -254,19 +254,19 @@ impl Member {
                     self.on_history_replaced(cx);
                 }
                 // The disk was readable at the start, and only this process writes to it.
-                Err(what) => cx.core.on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
+                Err(what) => cx.core.disk().on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
             },
             // A marker is on its way to disk. The disk is read again when it has landed.
-            Reload::Below(_) if !cx.core.journal.is_idle() => cx.core.past = HistoryState::Same,
+            Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.past = HistoryState::Same,
             Reload::Below(_) => match state {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
                     self.on_history_replaced(cx);
-                    cx.core.publish_continuation(self.snapshot_epoch().0, cx.now, cx.out);
+                    cx.core.disk().publish_continuation(self.snapshot_epoch().0, cx.now, cx.out);
                 }
                 Err(what) => {
                     tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");
-                    cx.core.past = HistoryState::Same;
+                    cx.core.storage.past = HistoryState::Same;
                     self.may_vote = false;
                 }
             },
@@ -289,7 +289,7 @@ impl Member {
                     // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9,
                     // D-11).
                     tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
-                    cx.core.past = HistoryState::Apart;
+                    cx.core.storage.past = HistoryState::Apart;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
                     if let Role::Following(_) = self.role {
@@ -314,7 +314,7 @@ impl Member {
     pub(super) fn forget_history(&mut self, cx: &mut Context<'_>) {
         self.voting.on_tree_replaced();
         self.read_view(cx.core, cx.now, cx.out);
-        self.learner_sync.restart(cx.core.last_proposed);
+        self.learner_sync.restart(cx.core.zxids.proposed);
         cx.core.reset_shards(cx.out);
     }
 
@@ -329,14 +329,14 @@ impl Member {
             return self.look_when_at_rest(cx); // The leader is gone meanwhile.
         };
         following.sync.on_published();
-        let durable = cx.core.durable().expect("a batch of it has just landed");
+        let durable = cx.core.storage.durable().expect("a batch of it has just landed");
         cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
     }
 
     /// The log ends in an epoch that is not current yet, so it may have to be cut again. A snapshot of it would sooner
     /// or later take the place of those before the cut.
     pub(super) fn is_unadopted(&self, core: &Core) -> bool {
-        self.settings.logs() && Epoch::of(core.last_proposed) > self.epochs.current()
+        self.settings.logs() && Epoch::of(core.zxids.proposed) > self.epochs.current()
     }
 
     /// The epoch that a snapshot may name: the newest one whose whole initial history this server has logged.

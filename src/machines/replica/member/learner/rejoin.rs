@@ -20,10 +20,10 @@ pub struct Rejoin {
 
 impl Member {
     pub(super) fn on_truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
-        let (epoch, last) = (self.role.following().epoch(), cx.core.last_proposed);
+        let (epoch, last) = (self.role.following().epoch(), cx.core.zxids.proposed);
         let keeps_proposals = self.election_hold.leads_to(epoch)
             && Epoch::of(last) == epoch
-            && (cx.core.last_committed..last).contains(&to.max(epoch.begin()))
+            && (cx.core.zxids.committed..last).contains(&to.max(epoch.begin()))
             && !self.settings.observer
             && self.views().next.is_none()
             && mark("a returning follower keeps outstanding proposals");
@@ -45,7 +45,7 @@ impl Member {
     pub(super) fn on_repeated(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
         let rejoin = &mut self.role.following().rejoin;
         rejoin.as_mut().expect("this follower rejoins").repeated.push_back((zxid, record));
-        if let Some(Rejoin { committed, repeated }) = rejoin.take_if(|_| zxid == cx.core.last_proposed) {
+        if let Some(Rejoin { committed, repeated }) = rejoin.take_if(|_| zxid == cx.core.zxids.proposed) {
             self.learner_sync.reopen(committed, repeated);
         }
     }

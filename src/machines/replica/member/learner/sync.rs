@@ -81,7 +81,7 @@ impl Synchronization {
     /// Notes whether the leader's snapshot takes away something that this server has. `disputed`: a transaction of this
     /// leader that gave another digest here. `is_identified`: the ensemble has an identity, so the leader is of the same one.
     pub fn compare(&mut self, theirs: &Loaded, disputed: Option<Zxid>, is_identified: bool, core: &Core) {
-        let last = core.last_proposed;
+        let last = core.zxids.proposed;
         // The beginning of an epoch is no transaction: a snapshot may lie before it.
         let is_shorter = theirs.zxid < last && last.counter() > 0;
         self.sets_aside =
@@ -145,7 +145,7 @@ impl Synchronization {
     }
 
     pub fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {
-        self.ends_at = cx.core.journal.last_appended();
+        self.ends_at = cx.core.storage.journal.last_appended();
         self.ack_when_durable(learner, cx);
     }
 
@@ -153,21 +153,21 @@ impl Synchronization {
     /// journal is never idle.
     pub fn ack_when_durable(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
-        if !learner.is_settling() || core.files_before_next_batch > 0 {
+        if !learner.is_settling() || core.storage.files_before_next_batch > 0 {
             return;
         }
-        match core.durable() {
-            Some(durable) if core.has_landed && durable.through() >= self.ends_at => {
+        match core.storage.durable() {
+            Some(durable) if core.storage.has_landed && durable.through() >= self.ends_at => {
                 steps.learner(|out| learner.on_settled(&durable, now.mono, out));
             }
             // A marker of the old journal may still be on its way, and must not land in the new one.
-            None if matches!(core.past, HistoryState::Apart) && core.journal.is_idle() => {
+            None if matches!(core.storage.past, HistoryState::Apart) && core.storage.journal.is_idle() => {
                 if self.sets_aside {
-                    core.set_history_aside(out);
+                    core.storage.set_history_aside(out);
                 }
                 match self.disowns_past {
-                    true => core.publish(learner.epoch(), *now, out),
-                    false => core.publish_continuation(learner.epoch(), *now, out),
+                    true => core.disk().publish(learner.epoch(), *now, out),
+                    false => core.disk().publish_continuation(learner.epoch(), *now, out),
                 }
             }
             _ => {}

@@ -146,7 +146,7 @@ impl Membership {
     pub fn release_view(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if settings.reconfig.is_some() {
             let changes = self.show_view(settings, cx.core, cx.now);
-            let zxid = cx.core.last_proposed.max(cx.core.last_committed);
+            let zxid = cx.core.zxids.proposed.max(cx.core.zxids.committed);
             cx.core.waiting.push(Entry { zxid, changes, answer: None });
         }
     }
@@ -191,10 +191,10 @@ impl Membership {
             if !settings.multi_address && next.members.values().any(|member| member.addresses.len() > 1) {
                 return Err(BadReconfig::SeveralAddresses);
             }
-            if core.last_proposed.0 < active.version {
+            if core.zxids.proposed.0 < active.version {
                 return Err(BadReconfig::ListAheadOfData);
             }
-            Ok(View { version: core.last_proposed.next().0, ..next })
+            Ok(View { version: core.zxids.proposed.next().0, ..next })
         });
         next.map_err(|why| {
             if let Some(left_out) = core.telemetry.session_log.allow(cx.now.mono) {
@@ -223,7 +223,7 @@ impl Membership {
     /// Lets a `reconfig` wait until `next` has a quorum. Returns false if it cannot wait.
     pub fn park(&mut self, submit: &Submit, next: View, epoch: Epoch, cx: &Context<'_>) -> bool {
         // The leader does not see when a local session moves on.
-        let Some(timeout_ms) = cx.core.sessions.live_timeout_ms(submit.session) else { return false };
+        let Some(timeout_ms) = cx.core.sessions.table.live_timeout_ms(submit.session) else { return false };
         if self.parked.is_some() {
             return false;
         }
@@ -278,7 +278,7 @@ fn offered(settings: &EnsembleSettings) -> Option<&Arc<View>> {
 
 fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let views = Views { active: settings.view.clone(), next: offered(settings).cloned() };
-    cx.core.files_before_next_batch += 1;
+    cx.core.storage.files_before_next_batch += 1;
     cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
 }
 

@@ -113,10 +113,10 @@ impl Member {
     #[cold]
     fn resume_reconfig(&mut self, cx: &mut Context<'_>) {
         let Some(ParkedReconfig { submit, epoch, .. }) = self.membership.take_parked() else { return };
-        if !self.orders() || epoch != self.epochs.current() || cx.core.failed {
+        if !self.orders() || epoch != self.epochs.current() || cx.core.storage.failed {
             return; // Its client was disconnected.
         }
-        let sessions = &cx.core.sessions;
+        let sessions = &cx.core.sessions.table;
         if !sessions.contains(submit.session) || sessions.is_closing(submit.session) {
             // A learner waits for one transaction for each request.
             if submit.origin == Origin::ELSEWHERE {
