@@ -252,9 +252,10 @@ pub mod watch {
 /// Election, synchronization and broadcast.
 pub mod zab {
     pub use ringkeeper_zab::{
-        EPOCH_JUMP_MAX, Elected, Election, ElectionEffect, ElectionSettings, History, Leader, LeaderEffect, Learner,
-        LearnerEffect, LearnerLimits, LearnerReport, Learners, LinkIds, MasterEffect, Member, MemberAddress, Mesh,
-        MeshEffect, MeshSettings, ObserverMaster, Plan, Summary, SyncKind, Timing, View, Views, Vote, link_to_evict,
+        CommittedLog as History, EPOCH_JUMP_MAX, Elected, Election, ElectionEffect, ElectionSettings, Leader,
+        LeaderEffect, Learner, LearnerEffect, LearnerLimits, LearnerReport, Learners, LinkIds, MasterEffect, Member,
+        MemberAddress, Mesh, MeshEffect, MeshSettings, ObserverMaster, Plan, Summary, SyncKind, Timing, View, Views,
+        Vote, link_to_evict,
     };
 
     #[doc(hidden)]

@@ -52,7 +52,7 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 }
 
 #[derive(Deserialize)]
-struct Wish {
+struct UndoTarget {
     path: String,
     to: String,
 }
@@ -60,18 +60,18 @@ struct Wish {
 #[derive(Deserialize)]
 struct Order {
     #[serde(flatten)]
-    wish: Wish,
+    target: UndoTarget,
     fingerprint: String,
 }
 
-async fn show(user: User, Query(wish): Query<Wish>) -> Result<Response, Failure> {
+async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, Failure> {
     let turn = Turn::take(&user).await?;
-    let (then, plan, steps) = prepare(&user, &turn, &wish).await?;
+    let (then, plan, steps) = prepare(&user, &turn, &target).await?;
     let transactions = requests(&user, &steps)?.len();
     let left_out = |(path, why): (&String, &undo::Reason)| json!({ "path": path, "why": why.text(), "is_gap": why.leaves_a_gap() });
     let answer = compute(move || {
         json!({
-            "path": wish.path, "zxid": then.zxid.to_string(), "time": then.time.0,
+            "path": target.path, "zxid": then.zxid.to_string(), "time": then.time.0,
             "fingerprint": fingerprint(&plan), "summary": plan.summary(), "transactions": transactions,
             "differences": plan.differences.iter().map(difference).collect::<Value>(),
             "left_out": plan.left_out.iter().map(left_out).collect::<Value>(),
@@ -98,7 +98,7 @@ fn difference(it: &Difference) -> Value {
 
 async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
     let turn = Turn::take(&user).await?;
-    let (then, plan, mut steps) = prepare(&user, &turn, &order.wish).await?;
+    let (then, plan, mut steps) = prepare(&user, &turn, &order.target).await?;
     if let Some(why) = then.known.staleness() {
         return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why} Nothing was changed.")));
     }
@@ -121,7 +121,7 @@ async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
         })?;
         done += count;
     }
-    let (path, to, from) = (&order.wish.path, then.zxid, user.address.ip());
+    let (path, to, from) = (&order.target.path, then.zxid, user.address.ip());
     tracing::info!(?path, %to, writes = done, %from, "a visitor of the console has undone changes");
     Ok(Json(json!({ "summary": plan.summary() })))
 }
@@ -130,7 +130,11 @@ fn too_large() -> Failure {
     bad_request("this is too large an undo for the console: use `ringkeeper undo`")
 }
 
-async fn prepare(user: &User, turn: &Turn, Wish { path, to }: &Wish) -> Result<(Past, Plan, Vec<Step>), Failure> {
+async fn prepare(
+    user: &User,
+    turn: &Turn,
+    UndoTarget { path, to }: &UndoTarget,
+) -> Result<(Past, Plan, Vec<Step>), Failure> {
     check_path(path)?;
     if undo::is_system(path) {
         return Err(bad_request(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")));

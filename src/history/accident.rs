@@ -9,11 +9,11 @@ use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn};
 
 use crate::Source;
+use crate::access::{AccessFilter, Asker};
 use crate::answers::{Accident, Change, Known, LastAccident, Stretch};
 use crate::bounds::is_within;
 use crate::error::{Error, Start};
 use crate::index::Key;
-use crate::sight::{Asker, Sight};
 use crate::timeline::{Piece, Timeline};
 use crate::undo::upwards;
 use crate::writes::each_write;
@@ -161,7 +161,7 @@ impl Source<'_> {
             last = search.newest(true)?.or(last);
         }
         let mut shown = Vec::from_iter(last.clone());
-        asker.map_or(Ok(()), |asker| Sight { timeline: &timeline, asker }.hide_changes(&mut shown, path))?;
+        asker.map_or(Ok(()), |asker| AccessFilter { timeline: &timeline, asker }.hide_changes(&mut shown, path))?;
         if shown.is_empty() && last.is_some() {
             return Err(Error::Hidden(path.to_owned()));
         }

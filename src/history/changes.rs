@@ -8,13 +8,13 @@ use ringkeeper_wire::base::{SessionId, Zxid, path};
 use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
 
 use crate::Source;
+use crate::access::{AccessFilter, Asker};
 use crate::answers::{Change, Changes, Known, User, Writer};
 use crate::bounds::is_within;
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
 use crate::index::{Block, Key};
 use crate::moment::{Moment, utc};
-use crate::sight::{Asker, Sight};
 use crate::timeline::{JUMP_MS, Piece, Timeline};
 use crate::writes::{UnlistedEnds, each_write};
 
@@ -145,8 +145,8 @@ impl Listing<'_> {
             let (mut page, resumes) = (Vec::new(), self.through);
             let filled = self.fill(&mut page, limit - changes.len());
             let found = page.len();
-            let sight = asker.map(|asker| Sight { timeline: self.timeline, asker });
-            match sight.map_or(Ok(()), |sight| sight.hide_changes(&mut page, &self.query.path)) {
+            let access = asker.map(|asker| AccessFilter { timeline: self.timeline, asker });
+            match access.map_or(Ok(()), |access| access.hide_changes(&mut page, &self.query.path)) {
                 Err(Error::Stopped) => (page, self.through) = (Vec::new(), resumes),
                 Err(Error::Damaged(_) | Error::NoSnapshot(_)) => {
                     page.clear();

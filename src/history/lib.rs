@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   changes.rs, past.rs   the two questions      timeline.rs   which transactions are there, and when
-//!   sight.rs              what ACLs hide         index.rs      which blocks of a segment concern a path
+//!   access.rs             what ACLs hide         index.rs      which blocks of a segment concern a path
 //!   replay.rs, base.rs    a subtree at a zxid    upkeep.rs     what the purge spares
 //!   accident.rs           what an undo is for    earlier.rs    the past from before a synchronization
 //!   records.rs            long answers
@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod access;
 mod accident;
 pub mod answers;
 mod base;
@@ -27,7 +28,6 @@ pub mod moment;
 mod past;
 pub mod records;
 mod replay;
-mod sight;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -35,6 +35,7 @@ pub mod undo;
 pub mod upkeep;
 mod writes;
 
+pub use access::{Asker, Present};
 pub use bounds::Bounds;
 pub use changes::{LIMIT_MAX, Query};
 pub use error::{Error, Gap, Start};
@@ -42,7 +43,6 @@ pub use files::{Files, Folder};
 pub use ringkeeper_state::journal::packed::Stored;
 use ringkeeper_state::journal::{Reach, SegmentId};
 use ringkeeper_wire::base::{WallMs, Zxid};
-pub use sight::{Asker, Present};
 use timeline::Timeline;
 pub use writes::{UnlistedEnds, writes_any};
 

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use ringkeeper_wire::base::path;
 
 use crate::Source;
+use crate::access::{AccessFilter, Asker};
 use crate::answers::{Known, Past, Stretch, Znode};
 use crate::bounds::is_within;
 use crate::error::Error;
 use crate::moment::Moment;
 use crate::replay::Scope;
-use crate::sight::{Asker, Sight};
 
 /// Takes the znodes of a page, and its hidden paths.
 type Take<'a> = dyn FnMut(Vec<Znode>, Vec<String>) + 'a;
@@ -68,7 +68,9 @@ impl Source<'_> {
             (znodes, next) = timeline.replay(Scope { from: scope.from.and(Some(&first)), ..scope }, zxid)?;
             znodes.retain(|znode| !self.bounds.forgets(&znode.path));
             let paths = match asker {
-                Some(asker) => Sight { timeline: &timeline, asker }.hide_znodes(&mut znodes, top, zxid, &mut closed)?,
+                Some(asker) => {
+                    AccessFilter { timeline: &timeline, asker }.hide_znodes(&mut znodes, top, zxid, &mut closed)?
+                }
                 None => Vec::new(),
             };
             if paths.iter().any(|path| path == top) {
@@ -96,7 +98,7 @@ impl Source<'_> {
         for forgotten in self.bounds.forgotten.iter().filter(|it| scope.has(it)) {
             let named = match asker.filter(|_| !path::parent(forgotten).is_some_and(is_shown)) {
                 // Its parent may be newer. An undo must not delete it with that.
-                Some(asker) => Sight { timeline: &timeline, asker }.name_today(forgotten, top)?,
+                Some(asker) => AccessFilter { timeline: &timeline, asker }.name_today(forgotten, top)?,
                 None => Some(forgotten.as_str()),
             };
             if let Some(named) = named.filter(|named| !hidden.iter().any(|above| is_within(named, above))) {

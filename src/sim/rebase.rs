@@ -1,6 +1,6 @@
-//! Power cuts while a history is replaced: at every effect and every answer of the disk. Then the server boots again.
+//! Power cuts while a lineage is replaced: at every effect and every answer of the disk. Then the server boots again.
 //!
-//! After the boot there must be the old history with its last record, or the new one. The old one is right only if the
+//! After the boot there must be the old lineage with its last record, or the new one. The old one is right only if the
 //! new snapshot had not got its name. The new one must be there if the replica has reported it. And the server must be
 //! able to go on.
 
@@ -244,13 +244,13 @@ fn recovered_from(disk: &Disk) -> Result<Recovered, String> {
     Ok(recovered(&state))
 }
 
-/// Makes a history: a session, and `count` creates with a snapshot after every four to eight.
-fn history(name: &'static str, count: usize) -> Rig {
-    history_with(name, count, &[])
+/// Makes a lineage: a session, and `count` creates with a snapshot after every four to eight.
+fn lineage(name: &'static str, count: usize) -> Rig {
+    lineage_with(name, count, &[])
 }
 
-/// As [`history`], but the creates in `large` have so much data that two of them nearly fill a segment.
-fn history_with(name: &'static str, count: usize, large: &[usize]) -> Rig {
+/// As [`lineage`], but the creates in `large` have so much data that two of them nearly fill a segment.
+fn lineage_with(name: &'static str, count: usize, large: &[usize]) -> Rig {
     let mut rig = Rig::on(Disk::default(), name);
     rig.run_until_idle();
     rig.connect();
@@ -331,25 +331,25 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
 
 #[test]
 fn a_cut_tail_stays_cut_or_was_never_cut() {
-    let before = history_with("old", 12, &[3, 5, 7]);
+    let before = lineage_with("old", 12, &[3, 5, 7]);
     assert!(before.replica.tree().get("/old-7").is_some() && before.disk.segment_ids().len() > 1);
     cut_everywhere(&before, "TRUNC", || before.state_at(4), 0);
     cut_everywhere(&before, "TRUNC and more", || before.state_at(5), 3);
 }
 
 #[test]
-fn another_history_comes_whole_or_not_at_all() {
-    let before = history("old", 9);
-    let longer = history("other", 16);
+fn another_lineage_comes_whole_or_not_at_all() {
+    let before = lineage("old", 9);
+    let longer = lineage("other", 16);
     cut_everywhere(&before, "SNAP of a later zxid", || longer.state_at(17), 2);
     cut_everywhere(&before, "SNAP of an earlier zxid", || longer.state_at(4), 2);
     cut_everywhere(&before, "SNAP of the same zxid", || longer.state_at(10), 0);
 }
 
 #[test]
-fn histories_replaced_one_after_another_keep_their_order() {
-    let longer = history("other", 16);
-    let mut before = history("old", 9);
+fn lineages_replaced_one_after_another_keep_their_order() {
+    let longer = lineage("other", 16);
+    let mut before = lineage("old", 9);
     for zxid in [17, 4, 12] {
         before.rebase(longer.state_at(zxid));
         before.run_until_idle();
@@ -359,11 +359,11 @@ fn histories_replaced_one_after_another_keep_their_order() {
 }
 
 #[test]
-fn a_rebase_given_up_leaves_the_old_history_unless_it_is_too_late() {
-    let longer = history("other", 16);
+fn a_rebase_given_up_leaves_the_old_lineage_unless_it_is_too_late() {
+    let longer = lineage("other", 16);
     let (mut given_up, mut too_late) = (0, 0);
     for answers in 0..12 {
-        let mut rig = history("old", 5);
+        let mut rig = lineage("old", 5);
         // An ordinary snapshot is being written.
         while rig.background.is_empty() {
             rig.create(50 + rig.steps as usize, 10);
@@ -401,7 +401,7 @@ fn a_rebase_given_up_leaves_the_old_history_unless_it_is_too_late() {
 
 #[test]
 fn the_state_at_a_zxid_is_exact_or_an_error() {
-    let mut rig = history("old", 12);
+    let mut rig = lineage("old", 12);
     let digests: Vec<i64> = (1..=13).map(|zxid| rig.state_at(zxid).tree.digest()).collect();
     rig.rebase(rig.state_at(8));
     rig.run_until_idle();
@@ -462,7 +462,7 @@ fn stretch(disk: &Disk, after: i64, through: i64, bytes_max: u64) -> Option<Vec<
 
 #[test]
 fn records_are_handed_out_only_without_a_gap() {
-    let rig = history("old", 12);
+    let rig = lineage("old", 12);
     let old = |after, through, bytes_max| stretch(&rig.disk, after, through, bytes_max);
     assert_eq!(old(1, 13, 1 << 30), Some((2..=13).collect()));
     assert_eq!(old(5, 9, 1 << 30), Some(vec![6, 7, 8, 9]));
@@ -475,14 +475,14 @@ fn records_are_handed_out_only_without_a_gap() {
     replaced.run_until_idle();
     replaced.rebase(rig.state_at(8));
     replaced.run_until_idle();
-    assert_eq!(stretch(&replaced.disk, 7, 8, 1 << 20), None, "of a history that was replaced");
+    assert_eq!(stretch(&replaced.disk, 7, 8, 1 << 20), None, "of a lineage that was replaced");
     assert_eq!(stretch(&replaced.disk, 8, 8, 1 << 20), Some(vec![]), "where this one begins");
 }
 
 #[test]
-fn a_member_whose_data_is_damaged_waits_for_another_history() {
-    let longer = history("other", 16);
-    let mut rig = history("old", 9);
+fn a_member_whose_data_is_damaged_waits_for_another_lineage() {
+    let longer = lineage("other", 16);
+    let mut rig = lineage("old", 9);
     let first = rig.disk.segment_ids()[0];
     for offset in [4096 + 100, 2 * 4096 + 100] {
         let mut disk = rig.disk.clone();

@@ -1,7 +1,7 @@
 //! Zab, ZooKeeper's replication protocol: who leads, how a learner catches up, and when a proposal is committed. The
 //! packets are Apache's, byte for byte, so both kinds of server can form one ensemble. `quorum.md` has the protocol.
 //!
-//! **Invariant:** an epoch has at most one established leader, and a committed transaction is in the history of every
+//! **Invariant:** an epoch has at most one established leader, and a committed transaction is in the lineage of every
 //! later one. It holds because any two quorums share a server, and because no machine here promises an epoch or
 //! acknowledges a proposal before it has been told that the disk has it.
 //!
@@ -22,9 +22,9 @@
 #![forbid(unsafe_code, clippy::disallowed_methods, clippy::disallowed_types)]
 
 pub mod card;
+mod committed_log;
 mod election;
 mod former;
-mod history;
 mod leader;
 mod learner;
 mod learners;
@@ -33,11 +33,11 @@ mod observer_master;
 mod unidentified;
 mod view;
 
+pub use committed_log::{CommittedLog, Plan};
 pub use election::{Election, ElectionEffect, ElectionSettings, Vote};
-pub use history::{History, Plan};
 pub use leader::{EPOCH_JUMP_MAX, Elected, Leader, LeaderEffect};
 pub use learner::{Learner, LearnerEffect, Summary};
-pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
+pub use learners::{LearnerIdentity, LearnerLimits, LearnerReport, Learners, MasterEffect, SyncKind, Timing};
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::link_to_evict;

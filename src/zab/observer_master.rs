@@ -2,7 +2,7 @@
 //! all.
 //!
 //! It decides nothing: the epoch is that of its own leader, and it passes on only what is committed. An observer sends
-//! OBSERVERINFO, is told the epoch, is synchronized from this follower's history, and then gets INFORMs. The backlog
+//! OBSERVERINFO, is told the epoch, is synchronized from this follower's lineage, and then gets INFORMs. The backlog
 //! behind a synchronization is bounded (`observerMaster.sizeLimit`); an observer that exceeds it is dropped and
 //! reconnects.
 //!
@@ -12,7 +12,7 @@
 //! ```
 //!
 //! An observer may come from another follower that is a little ahead of this one. Apache truncates the observer's
-//! history. Here it waits until this follower has caught up, because its clients have seen what would be truncated.
+//! lineage. Here it waits until this follower has caught up, because its clients have seen what would be truncated.
 //!
 //! Source: ZK: ObserverMaster (spec: quorum 13).
 

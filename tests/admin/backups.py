@@ -155,7 +155,7 @@ def test_members_agree_when_the_leader_dies_in_a_restore():
         with members[0].client() as client:
             fill(client, "/kept", 5)
         kept, (backup, _) = tree(members[0]), snapshot(members[0])
-        for step in b"RK5002", b"snapshot written", b"history was replaced", b"synchronizing a learner", b"leading: a quorum":
+        for step in b"RK5002", b"snapshot written", b"data was replaced", b"synchronizing a learner", b"leading: a quorum":
             leader, *others = serving(members)
             with leader.client() as client:
                 client.create("/later", sequence=True)

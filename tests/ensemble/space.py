@@ -447,7 +447,7 @@ def a_new_history_waits_for_room():
         late.settings += FORBIDDEN
         filler = fill(late, leave=500_000)
         late.launch()
-        says(late, "no room for the snapshot of a new history")
+        says(late, "no room for the snapshot that replaces the data")
         filler.unlink()
         cluster.check_same()
 

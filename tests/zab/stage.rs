@@ -42,7 +42,7 @@ enum News {
 }
 
 /// What a disk is asked for.
-enum Wish {
+enum DiskRequest {
     Disk(DiskEffect),
     Epoch(EpochFile, i64),
 }
@@ -57,7 +57,7 @@ pub struct Actor {
     /// Its process stands still; what arrives waits here.
     asleep: Option<Vec<News>>,
     /// Its disk does not answer; what it is asked for waits here.
-    stalled: Option<Vec<Wish>>,
+    stalled: Option<Vec<DiskRequest>>,
     stretches: BTreeMap<LinkId, Stretch>,
     /// Links that it has closed: what is still under way on them reaches nobody.
     closed: BTreeSet<LinkId>,
@@ -258,7 +258,7 @@ impl Stage {
             self.telling.tell(member, if leads { "leads" } else { "leads no more" });
         }
         for effect in out.disk {
-            self.ask_disk(member, Wish::Disk(effect));
+            self.ask_disk(member, DiskRequest::Disk(effect));
         }
         for effect in out.peer {
             match effect {
@@ -266,7 +266,7 @@ impl Stage {
                 PeerEffect::Send { link, bytes } => self.send(member, link, bytes),
                 PeerEffect::TellDrained { link } => self.tell(member, News::Drained(link)),
                 PeerEffect::Close { link } => self.close(member, link),
-                PeerEffect::WriteEpoch { file, epoch } => self.ask_disk(member, Wish::Epoch(file, epoch)),
+                PeerEffect::WriteEpoch { file, epoch } => self.ask_disk(member, DiskRequest::Epoch(file, epoch)),
                 PeerEffect::AskOracle => panic!("there is no oracle"),
                 PeerEffect::WriteLists(_) | PeerEffect::Admit { .. } => panic!("the list of servers never changes"),
             }
@@ -294,19 +294,19 @@ impl Stage {
         self.news.push_back((member, life, news));
     }
 
-    fn ask_disk(&mut self, member: usize, wish: Wish) {
-        if let Wish::Disk(DiskEffect::WriteBatch(batch)) = &wish {
+    fn ask_disk(&mut self, member: usize, request: DiskRequest) {
+        if let DiskRequest::Disk(DiskEffect::WriteBatch(batch)) = &request {
             let Actor { life, leads, .. } = self.actors[member - 1];
             for record in journal::peek_records(batch.segment, &batch.bytes) {
                 self.deeds.on_logged((member, life), leads, record);
             }
         }
         if let Some(waiting) = &mut self.actor(member).stalled {
-            return waiting.push(wish);
+            return waiting.push(request);
         }
         let disk = &mut self.actors[member - 1].disk;
-        match wish {
-            Wish::Disk(effect) => {
+        match request {
+            DiskRequest::Disk(effect) => {
                 let done = effect.done();
                 if let Some((what, zxid)) = disk.carry_out(effect) {
                     self.telling.count(member, what, zxid);
@@ -316,7 +316,7 @@ impl Stage {
                     self.tell(member, News::Disk(news));
                 }
             }
-            Wish::Epoch(file, epoch) => {
+            DiskRequest::Epoch(file, epoch) => {
                 disk.write_epoch(file, epoch);
                 let name = if file == EpochFile::Accepted { "acceptedEpoch" } else { "currentEpoch" };
                 self.telling.tell(member, format!("writes {name} {epoch}"));
@@ -532,8 +532,8 @@ impl Stage {
 
     /// It answers again, everything it was asked for first.
     pub fn land(&mut self, member: usize) {
-        for wish in self.actor(member).stalled.take().unwrap_or_default() {
-            self.ask_disk(member, wish);
+        for request in self.actor(member).stalled.take().unwrap_or_default() {
+            self.ask_disk(member, request);
         }
     }
 

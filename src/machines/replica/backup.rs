@@ -17,7 +17,7 @@ const EPOCH_MAX: Epoch = Epoch(1 << 30);
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotTicket {
     zxid: Zxid,
-    history: u64,
+    replacements: u64,
     is_for_disk: bool,
 }
 
@@ -100,7 +100,7 @@ impl Replica {
     #[doc(hidden)]
     pub fn freeze(&self) -> (Frozen, SnapshotTicket) {
         let (core, zxid) = (&self.core, self.core.zxids.proposed);
-        let ticket = SnapshotTicket { zxid, history: core.storage.histories, is_for_disk: false };
+        let ticket = SnapshotTicket { zxid, replacements: core.storage.replacements, is_for_disk: false };
         (Frozen::new(&core.tree, core.sessions.table.iter(), zxid), ticket)
     }
 
@@ -109,7 +109,10 @@ impl Replica {
         let core = &self.core;
         let may_commit = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
         let is_committed = core.zxids.committed >= ticket.zxid;
-        if core.storage.histories != ticket.history || !core.storage.past.is_same() || !(is_committed || may_commit) {
+        if core.storage.replacements != ticket.replacements
+            || !core.storage.lineage.is_same()
+            || !(is_committed || may_commit)
+        {
             return Some(Err(
                 "The server has lost its leader, or was given other data, before the state was committed; try again",
             ));

@@ -67,7 +67,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         let due = ProgressNote { segment, accepted, current, ..noted };
         unreadable = Some(Unreadable { segments: inventory.segments, snapshots: std::mem::take(&mut kept), due });
     } else {
-        // Another history has replaced theirs. The last run ended before it had deleted them.
+        // Another lineage has replaced theirs. The last run ended before it had deleted them.
         effects.disk.extend(inventory.superfluous.into_iter().map(DiskEffect::DeleteSnapshot));
     }
     let ensemble = settings.ensemble.take();
@@ -80,7 +80,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     });
     if damaged.is_some() {
         core.storage.journal.restart(Zxid::ZERO);
-    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.has_history()) {
+    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.has_lineage()) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
         core.disk().start_snapshot(

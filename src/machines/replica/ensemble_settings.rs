@@ -83,7 +83,7 @@ pub enum EmptyDisk {
     IsNew,
     /// It votes if all voters say that they have nothing (`zookeeper.db.autocreate=true`).
     MayBeNew,
-    /// It does not vote until a leader has given it a history (`zookeeper.db.autocreate=false`).
+    /// It does not vote until a leader has given it a lineage (`zookeeper.db.autocreate=false`).
     IsNotNew,
 }
 

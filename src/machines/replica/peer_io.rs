@@ -34,7 +34,7 @@ impl fmt::Display for PeerPort {
 pub enum EpochFile {
     /// The last epoch promised to a leader.
     Accepted,
-    /// The last epoch whose history this member has.
+    /// The last epoch whose lineage this member has.
     Current,
 }
 

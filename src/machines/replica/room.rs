@@ -14,7 +14,7 @@ pub struct Volume {
     pub free_files: u64,
     /// The bytes of this server's files, those that are set aside included.
     pub own: u64,
-    /// There are replaced histories or damaged files that can be deleted.
+    /// There are replaced lineages or damaged files that can be deleted.
     pub has_set_aside: bool,
 }
 
@@ -34,7 +34,7 @@ pub const JOURNAL: usize = 1;
 pub struct RoomOrder {
     /// The oldest of what is set aside on these volumes.
     pub discards_on: [bool; 2],
-    /// All replaced histories but the newest few.
+    /// All replaced lineages but the newest few.
     pub bounds_replaced: bool,
     /// The files that only hold the past from before a synchronization.
     pub drops_earlier: bool,
@@ -123,7 +123,7 @@ impl Room {
         self
     }
 
-    /// The longest snapshot of a new history that fits beside a segment, once so many bytes are freed.
+    /// The longest snapshot of a new lineage that fits beside a segment, once so many bytes are freed.
     pub fn snapshot_bytes_max(&self, segment_bytes: u64, freed: u64) -> u64 {
         let volume = &self.volumes[DATA];
         let beside = if self.is_shared { segment_bytes + volume.share() / 2 } else { 0 };

@@ -1,4 +1,4 @@
-//! For tests: a disk in memory, and the steps in which a history is replaced, so that the power can be cut between them.
+//! For tests: a disk in memory, and the steps in which a lineage is replaced, so that the power can be cut between them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -71,7 +71,7 @@ impl Replica {
         self.core.storage.journal.is_idle()
     }
 
-    /// Makes `state` this server's history, in memory at once, on disk in good time.
+    /// Makes `state` this server's lineage, in memory at once, on disk in good time.
     pub fn rebase(&mut self, state: State, now: Now, out: &mut Effects) {
         self.core.replace(state, out);
         self.core.reset_shards(out);
@@ -83,15 +83,15 @@ impl Replica {
         self.core.storage.finish_replacement(out);
     }
 
-    /// Whether the history of [`Replica::rebase`] is on disk for good.
+    /// Whether the lineage of [`Replica::rebase`] is on disk for good.
     pub fn rebase_is_durable(&self) -> bool {
-        self.core.storage.past.is_same() && !self.core.storage.is_damaged()
+        self.core.storage.lineage.is_same() && !self.core.storage.is_damaged()
     }
 
-    /// Gives the rebase up. Returns false if it is too late: the new history is getting its name, or has it.
+    /// Gives the rebase up. Returns false if it is too late: the new lineage is getting its name, or has it.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
         self.core.disk().give_up_publishing(out);
-        matches!(self.core.storage.past, core::HistoryState::Apart)
+        matches!(self.core.storage.lineage, core::LineageState::Apart)
     }
 
     /// Takes over in memory what the disk holds.

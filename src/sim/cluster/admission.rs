@@ -103,8 +103,8 @@ impl<M: Machine> Cluster<M> {
         let is_stale = |member: usize| self.members[member].epochs.list_version < list.version;
         let stale: Vec<bool> = (0..self.members.len()).map(is_stale).collect();
         let id = |member: usize| ServerId(member as i64 + 1);
-        let later: Vec<_> = self.history.lists_from(list.version).cloned().collect();
-        let mut missed = self.without_history();
+        let later: Vec<_> = self.ledger.lists_from(list.version).cloned().collect();
+        let mut missed = self.without_lineage();
         let [quorum_rule] = &later[..] else { return false };
         if !stale.contains(&true) || !list.is_voter(id(newest)) || missed & 1 << newest != 0 || !self.rng.chance(600) {
             return false;
@@ -124,7 +124,7 @@ impl<M: Machine> Cluster<M> {
 
     /// A `reconfig` that was on its way has come through after all, and may need the members that stay down.
     fn recall_if_list_changes(&mut self) {
-        if self.liveness.counts_on.take_if(|version| self.history.lists_from(*version).count() > 1).is_some() {
+        if self.liveness.counts_on.take_if(|version| self.ledger.lists_from(*version).count() > 1).is_some() {
             self.recall();
         }
     }
@@ -157,7 +157,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn listed_voters(&self) -> u64 {
-        let text = self.history.commits.model.node(CONFIG).and_then(|node| node.data.as_deref()).unwrap_or_default();
+        let text = self.ledger.commits.model.node(CONFIG).and_then(|node| node.data.as_deref()).unwrap_or_default();
         Some(reconfig::voters(&String::from_utf8_lossy(text)))
             .filter(|it| *it != 0)
             .unwrap_or(self.plan.quorum_rule().voters())

@@ -1,6 +1,6 @@
 //! Starts and stops members.
 
-use ringkeeper_machines::replica::{EmptyDisk, AllSettings, TreeLimit};
+use ringkeeper_machines::replica::{AllSettings, EmptyDisk, TreeLimit};
 use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Zxid, limits};
@@ -97,7 +97,11 @@ impl<M: Machine> Cluster<M> {
                 // Until `tend_history` runs, nothing would answer the purge.
                 spares_history: false,
                 election_hold_ms: limits::ELECTION_HOLD_MS,
-                leader_timeout_ms: self.plan.leader_timeout_ms.filter(|_| member == 0).unwrap_or(limits::LEADER_TIMEOUT_MS),
+                leader_timeout_ms: self
+                    .plan
+                    .leader_timeout_ms
+                    .filter(|_| member == 0)
+                    .unwrap_or(limits::LEADER_TIMEOUT_MS),
             },
             seed,
             disk,
@@ -112,7 +116,7 @@ impl<M: Machine> Cluster<M> {
         let floor = this.floor;
         this.read_snapshot_heads();
         if this.floor > floor {
-            // The snapshot of another history got its name at the moment of the power cut.
+            // The snapshot of another lineage got its name at the moment of the power cut.
             let begins = this.disk.heads().filter(|head| head.floor.0 == this.floor).map(|head| head.zxid.0).min();
             this.durable = begins.unwrap_or(this.durable);
         }
@@ -140,18 +144,18 @@ impl<M: Machine> Cluster<M> {
                     "member {member} has nothing to show for itself, but its disk is whole (invariant 35)"
                 ));
             }
-            // At the next start the disk is still without a history, unless a leader has sent one.
+            // At the next start the disk is still without a lineage, unless a leader has sent one.
             (this.durable, this.logged, this.floor) = (0, 0, 0);
             return Ok(());
         }
-        if !this.lost && !self.history.holds(zxid, this.durable) {
+        if !this.lost && !self.ledger.holds(zxid, this.durable) {
             return Err(format!(
                 "member {member} comes back at {zxid:#x}, {:#x} was on its disk (invariant 33)",
                 this.durable
             ));
         }
         let digest = tree.digest();
-        match self.history.digest(zxid) {
+        match self.ledger.digest(zxid) {
             None => {
                 return Err(format!("member {member} comes back at {zxid:#x}, which nobody proposed (invariant 20)"));
             }
@@ -167,11 +171,11 @@ impl<M: Machine> Cluster<M> {
         }
         (this.durable, this.logged) = (zxid, zxid);
         if self.plan.is_standalone() {
-            self.history.forget_after(zxid);
-            self.history.on_durable(member, zxid);
+            self.ledger.forget_after(zxid);
+            self.ledger.on_durable(member, zxid);
             return self.check_standalone_boot(member, zxid, tree);
         }
-        self.history.on_durable(member, zxid);
+        self.ledger.on_durable(member, zxid);
         Ok(())
     }
 

@@ -18,13 +18,13 @@ impl<M: Machine> Cluster<M> {
             }
             self.members[member].durable = through;
             if M::SPEAKS_ZAB {
-                self.history.on_durable(member, through);
+                self.ledger.on_durable(member, through);
             }
         }
         self.check_disk(member)
     }
 
-    /// A snapshot gets its name, unless a sabotage keeps the history that it should replace.
+    /// A snapshot gets its name, unless a sabotage keeps the lineage that it should replace.
     pub(super) fn snapshot_done(&mut self, member: usize, zxid: i64) -> Result<(), String> {
         let replaces = self.members[member].disk.draft_floor() > self.members[member].floor;
         if replaces && self.is_sabotaged(Sabotage::KeepsTruncated) {
@@ -38,17 +38,17 @@ impl<M: Machine> Cluster<M> {
         self.snapshot_named(member, zxid, replaces)
     }
 
-    /// A snapshot has got its name. If it belongs to another history, it replaces the member's own.
+    /// A snapshot has got its name. If it belongs to another lineage, it replaces the member's own.
     fn snapshot_named(&mut self, member: usize, zxid: i64, replaces: bool) -> Result<(), String> {
         self.summary.snapshots += 1;
         self.note(|| format!("member {member}: snapshot of {zxid:#x} written"));
-        // The floor is higher: from now on this is the member's history, and the earlier journal does not count.
+        // The floor is higher: from now on this is the member's lineage, and the earlier journal does not count.
         if M::SPEAKS_ZAB {
             self.members[member].read_snapshot_heads();
             if replaces {
                 self.members[member].file_faults.is_damaged = false;
                 (self.members[member].durable, self.members[member].logged) = (zxid, zxid);
-                self.history.on_durable(member, zxid);
+                self.ledger.on_durable(member, zxid);
             }
         }
         self.check_disk(member)
@@ -56,7 +56,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Invariant 24, for the data that a power cut at this moment would leave.
     pub(super) fn check_disk(&mut self, member: usize) -> Result<(), String> {
-        if !self.history.has_leaders {
+        if !self.ledger.has_leaders {
             return Ok(());
         }
         let this = &mut self.members[member];
@@ -66,17 +66,17 @@ impl<M: Machine> Cluster<M> {
                 "member {member}: epoch {current:#x} is current, accepted {accepted:?} (invariant 24)"
             ));
         }
-        let reign = self.history.reigns.get(&Epoch(current));
-        // A history that no quorum has taken over may be lost: later leaders need not have it.
-        let expected = reign.map_or(0, |reign| if reign.established { reign.history } else { reign.committed });
-        let has_history = self.history.holds(this.durable, expected);
+        let reign = self.ledger.reigns.get(&Epoch(current));
+        // A lineage that no quorum has taken over may be lost: later leaders need not have it.
+        let expected = reign.map_or(0, |reign| if reign.established { reign.ledger } else { reign.committed });
+        let has_lineage = self.ledger.holds(this.durable, expected);
         if this.lost {
-            // If the epoch began with an empty history, no data is missing. But this does not prove that the disk is
+            // If the epoch began with an empty lineage, no data is missing. But this does not prove that the disk is
             // complete.
-            this.lost = !(reign.is_some() && has_history && this.durable > 0);
+            this.lost = !(reign.is_some() && has_lineage && this.durable > 0);
             return Ok(());
         }
-        // While a member takes over a history, it logs the transactions before their epoch is current. Until then it
+        // While a member takes over a lineage, it logs the transactions before their epoch is current. Until then it
         // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot cuts them off.
         // But transactions of an epoch that the member has not accepted are always wrong.
         let ahead = this.durable >> 32;
@@ -87,9 +87,9 @@ impl<M: Machine> Cluster<M> {
                 this.durable
             ));
         }
-        if !has_history && this.votes {
+        if !has_lineage && this.votes {
             return Err(format!(
-                "member {member}: epoch {current:#x} is current, but only {:#x} on the disk, not its history {:#x} \
+                "member {member}: epoch {current:#x} is current, but only {:#x} on the disk, not its ledger {:#x} \
                  (invariant 24)",
                 this.durable, expected
             ));
@@ -112,12 +112,12 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// The tree of each member is the one that follows from the history (invariants 2, 22, 42).
+    /// The tree of each member is the one that follows from the lineage (invariants 2, 22, 42).
     pub(super) fn check_state(&mut self, member: usize) -> Result<(), String> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| M::SPEAKS_ZAB) else { return Ok(()) };
         let Some(applied) = server.machine.applied() else { return Ok(()) };
         let actual = server.machine.tree().digest();
-        match self.history.digest(applied) {
+        match self.ledger.digest(applied) {
             Some(expected) if expected != actual => Err(format!(
                 "member {member}: the digest at {applied:#x} is {actual}, due was {expected} (invariants 2, 22, 42)"
             )),
@@ -127,12 +127,12 @@ impl<M: Machine> Cluster<M> {
 
     /// Every ephemeral has a session (invariants 16, 17). Checked only where the model has the same state.
     fn check_ephemeral_owners(&self, member: usize, applied: i64) -> Result<(), String> {
-        let place = self.history.place(applied);
-        if place != self.history.committed() || !self.summary.steps.is_multiple_of(16) {
+        let place = self.ledger.place(applied);
+        if place != self.ledger.committed() || !self.summary.steps.is_multiple_of(16) {
             return Ok(());
         }
         let Some(server) = &self.members[member].server else { return Ok(()) };
-        let model = &self.history.commits.model;
+        let model = &self.ledger.commits.model;
         let orphan = server
             .machine
             .tree()
@@ -154,12 +154,12 @@ impl<M: Machine> Cluster<M> {
             self.target_fault(leader);
         }
         if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
-            self.history.commits.upgrading.insert(entry.header.session.0);
+            self.ledger.commits.upgrading.insert(entry.header.session.0);
             self.expiry.on_upgrade(entry.header.session.0, leader);
         }
         if let Txn::CloseSession { .. } = entry.txn
             && entry.header.cxid.0 == 0
-            && !self.history.commits.operator_ends.contains(&entry.header.session.0)
+            && !self.ledger.commits.operator_ends.contains(&entry.header.session.0)
         {
             let session = entry.header.session.0;
             self.note(|| format!("member {leader}: session {session:#x} expires"));
@@ -170,7 +170,7 @@ impl<M: Machine> Cluster<M> {
             if self.network.is_troubled() {
                 self.expiry.fault_until(self.now);
             }
-            let since = self.history.reigns.get(&Epoch::of(entry.header.zxid)).map_or(0, |reign| reign.since);
+            let since = self.ledger.reigns.get(&Epoch::of(entry.header.zxid)).map_or(0, |reign| reign.since);
             self.expiry.check_expiry(session, leader, since.max(self.members[leader].since), self.now)?;
         }
         Ok(())

@@ -102,7 +102,7 @@ impl<M: Machine> Cluster<M> {
             _ if client.asked.iter().any(|(_, op)| matches!(op, Op::Auth { .. })) => {}
             _ => {
                 let count = if client.rng.chance(100) { client.rng.between(5, 30) } else { client.rng.between(1, 3) };
-                let model = &self.history.commits.model;
+                let model = &self.ledger.commits.model;
                 let ops = (0..count).map(|_| workload::next(&mut client.rng, model)).collect();
                 self.ask(number, ops);
             }
@@ -131,7 +131,7 @@ impl<M: Machine> Cluster<M> {
         if hello.session != 0 {
             ops.extend(self.clients[number].set_watches());
             for _ in 0..self.clients[number].rng.below(3) {
-                ops.push(workload::next(&mut self.clients[number].rng, &self.history.commits.model));
+                ops.push(workload::next(&mut self.clients[number].rng, &self.ledger.commits.model));
             }
             self.ask(number, ops);
         }
@@ -143,7 +143,7 @@ impl<M: Machine> Cluster<M> {
         let link = self.open_connection(Some(number), &address, member, hello.clone())?;
         self.clients[number].link = Some(link);
         if hello.session != 0 {
-            self.history.commits.came_back.insert(hello.session);
+            self.ledger.commits.came_back.insert(hello.session);
             self.expiry.on_timeout_asked(hello.session, hello.timeout_ms.max(self.plan.tick_ms * 2));
             let before = self.homes[number].replace(member);
             self.summary.moves += u64::from(before.is_some_and(|before| before != member));
@@ -188,7 +188,7 @@ impl<M: Machine> Cluster<M> {
         }
         self.next_link += 1;
         let mut checker = ClientChecker::new(shard as u16, conn, hello, address, client.is_none());
-        checker.committed_at_hello = self.history.committed();
+        checker.committed_at_hello = self.ledger.committed();
         let is_secure = client.is_some() && self.plan.secure && self.rng.chance(500);
         let tls = is_secure.then(Box::default);
         let (link, belief) = (Link::new(client, checker), Belief::new(self.now));
@@ -209,7 +209,7 @@ impl<M: Machine> Cluster<M> {
             if op.is_write() {
                 let moment =
                     if client.state == ClientState::Handshake { Moment::BeforeGrant } else { Moment::AfterGrant };
-                self.history
+                self.ledger
                     .commits
                     .sent
                     .insert((client.session, xid), Sent { op: op.clone(), ids: client.ids.clone(), link: id, moment });

@@ -64,16 +64,16 @@ impl<M: Machine> Cluster<M> {
 
     /// Checks a standalone server after a boot. Everything on its disk is committed, whether a client was told or not.
     pub(super) fn check_standalone_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
-        let expired = self.history.on_claim("the server that is back", zxid)?;
+        let expired = self.ledger.on_claim("the server that is back", zxid)?;
         self.ended(expired)?;
-        let model = &self.history.commits.model;
+        let model = &self.ledger.commits.model;
         model.describes(tree, zxid).map_err(|why| format!("back at {zxid:#x}: {why} (invariants 2, 34)"))?;
         if self.members[member].corruptions.is_empty() && self.rng.chance(200) {
             self.boot_from_older(member, zxid)?;
         }
         // The server has survived the corruption, whether it noticed or not. The bytes are repaired.
         self.repair_disk(member);
-        self.standalone_expiry.begin(self.history.commits.model.sessions_at(i64::MAX), self.now);
+        self.standalone_expiry.begin(self.ledger.commits.model.sessions_at(i64::MAX), self.now);
         Ok(())
     }
 
@@ -92,7 +92,7 @@ impl<M: Machine> Cluster<M> {
         if booted.zxid != zxid {
             return Err(format!("an older snapshot leads to {:#x}, not {zxid:#x} (invariant 35)", booted.zxid));
         }
-        let model = &self.history.commits.model;
+        let model = &self.ledger.commits.model;
         model
             .describes(booted.machine.tree(), zxid)
             .map_err(|why| format!("from an older snapshot: {why} (invariant 34)"))

@@ -80,7 +80,7 @@ impl<M: Machine> Cluster<M> {
     fn on_disk_news(&mut self, member: usize, mut news: DiskNews) -> Result<(), String> {
         let (must_stop, may_stop) = (matches!(news, DiskNews::Failed(_)), matches!(news, DiskNews::SnapshotFailed(..)));
         let this = &mut self.members[member];
-        // If the failed snapshot was to replace the member's history, the member cannot go on.
+        // If the failed snapshot was to replace the member's lineage, the member cannot go on.
         this.faults.must_halt |= must_stop || may_stop;
         match &mut news {
             DiskNews::Landed(batch) if this.early.remove(batch) => {}
@@ -366,7 +366,7 @@ impl<M: Machine> Cluster<M> {
             return Err(format!("{zxid:#x} is proposed, but a lone server has no epochs"));
         }
         let last = self.members[member].logged;
-        if self.history.on_proposal(member, last, zxid, body)? {
+        if self.ledger.on_proposal(member, last, zxid, body)? {
             self.check_proposal(member, body)?;
         }
         self.members[member].logged = zxid;
@@ -394,7 +394,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Whether another member leads.
     fn is_learner(&self, member: usize) -> bool {
-        self.history.reigns.values().next_back().is_some_and(|reign| reign.member != member)
+        self.ledger.reigns.values().next_back().is_some_and(|reign| reign.member != member)
     }
 
     fn mail_at_replica(&mut self, member: usize, shard: usize) -> Result<(), String> {
@@ -412,7 +412,7 @@ impl<M: Machine> Cluster<M> {
             self.authorize(mail);
             if let ToReplica::Connect(connect) = mail
                 && self.plan.is_standalone()
-                && connect.last_zxid_seen.0 <= self.history.committed()
+                && connect.last_zxid_seen.0 <= self.ledger.committed()
             {
                 self.standalone_expiry.on_connect(connect, self.now);
             }

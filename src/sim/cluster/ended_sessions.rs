@@ -18,7 +18,7 @@ pub struct AwaitedEnd {
 impl<M: Machine> Cluster<M> {
     pub(super) fn ends_sessions(&self) -> bool {
         let is_drawn = matches!(self.options.seed % 16, 2 | 5);
-        self.options.sabotage.map_or(is_drawn, |it| it == Sabotage::EndsBeforeCommit) && self.history.has_leaders
+        self.options.sabotage.map_or(is_drawn, |it| it == Sabotage::EndsBeforeCommit) && self.ledger.has_leaders
     }
 
     pub(super) fn end_a_session(&mut self) -> Result<(), String> {
@@ -37,7 +37,7 @@ impl<M: Machine> Cluster<M> {
 
     pub(super) fn end_session_of(&mut self, client: usize, member: usize) -> Result<(), String> {
         let (session, mut ending) = (SessionId(self.clients[client].session), None);
-        let is_first_try = self.history.commits.operator_ends.insert(session.0);
+        let is_first_try = self.ledger.commits.operator_ends.insert(session.0);
         self.replica_turn(member, |machine, now, out| {
             let by = AuthIds::from(vec![Id::new("super", "")]);
             ending = machine.replica().map(|replica| replica.end_session(session, &by, now, out));
@@ -48,7 +48,7 @@ impl<M: Machine> Cluster<M> {
             let at = (member, self.members[member].life);
             self.awaited_end = Some(AwaitedEnd { at, session, gone_by: None });
         } else if is_first_try {
-            self.history.commits.operator_ends.remove(&session.0);
+            self.ledger.commits.operator_ends.remove(&session.0);
         }
         Ok(())
     }
@@ -66,9 +66,9 @@ impl<M: Machine> Cluster<M> {
         let (session, committed) = (*session, replica.last_committed());
         self.awaited_end = None;
         self.summary.ended_sessions += 1;
-        let expired = self.history.on_claim(&format!("member {member}, to the operator,"), committed.0)?;
+        let expired = self.ledger.on_claim(&format!("member {member}, to the operator,"), committed.0)?;
         self.ended(expired)?;
-        match self.history.commits.model.session(session.0) {
+        match self.ledger.commits.model.session(session.0) {
             Some(_) => {
                 Err(format!("member {member} says that session {session} has ended, but it lives (invariant 59)"))
             }

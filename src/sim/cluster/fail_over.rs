@@ -33,7 +33,7 @@ impl<M: Machine> Cluster<M> {
     /// make it accept an epoch far ahead, and then it follows no leader before the next election. Only authentication
     /// between members prevents this.
     pub(super) fn must_fail_over(&mut self) -> Result<(), String> {
-        if !self.history.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
+        if !self.ledger.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
             return Ok(());
         }
         self.must_follow(Epoch::ZERO, self.plan.election_us())?;
@@ -93,7 +93,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn lose_leader_now(&mut self, stop: Stop) -> Result<(), String> {
-        let Some((epoch, reign)) = self.history.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
+        let Some((epoch, reign)) = self.ledger.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
             return Ok(());
         };
         let cut = if !self.plan.is_scripted && self.rng.chance(250) {
@@ -118,7 +118,7 @@ impl<M: Machine> Cluster<M> {
         {
             self.run_until(self.now + 20_000)?;
         }
-        let is_next = self.history.reigns.keys().next_back() == Some(&epoch.next());
+        let is_next = self.ledger.reigns.keys().next_back() == Some(&epoch.next());
         let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
         let is_plain = sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX;
         if is_quick && is_next && is_plain && cut.is_empty() {
@@ -146,7 +146,7 @@ impl<M: Machine> Cluster<M> {
             if client.state != ClientState::Up || client.closing || Some(member) == dying {
                 continue;
             }
-            let opened_ms = self.history.commits.model.session(client.session).unwrap_or(i32::MAX);
+            let opened_ms = self.ledger.commits.model.session(client.session).unwrap_or(i32::MAX);
             let is_open = link.at_server && !link.severed && !link.closing && link.checker.phase == ConnPhase::Live;
             let is_checked = match self.plan.only_elections {
                 true => self.plan.is_steady(number) && (self.members[member].votes || !self.plan.observer_masters),
@@ -168,7 +168,7 @@ impl<M: Machine> Cluster<M> {
             let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
             let mut ops = vec![write(), sync, write(), read, write()];
             for _ in 0..if self.plan.only_elections { self.rng.below(12) } else { 0 } {
-                let op = workload::next(&mut self.rng, &self.history.commits.model);
+                let op = workload::next(&mut self.rng, &self.ledger.commits.model);
                 ops.insert(self.rng.index(ops.len()), op);
             }
             self.ask(number, ops);
@@ -188,7 +188,7 @@ impl<M: Machine> Cluster<M> {
         let now = self.reset_counts();
         for &(id, member) in links {
             if now[member] != resets[member] {
-                continue; // Its history was cut, or replaced.
+                continue; // Its lineage was cut, or replaced.
             }
             if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing) {
                 return Err(format!("member {member} has not kept link {id} through the election (invariant 57)"));

@@ -33,7 +33,7 @@ impl<M: Machine> Cluster<M> {
             2 | 3 if plan.kills => self.kill(member),
             // There are few leaders, and their loss is the most interesting one.
             4 if plan.kills || plan.power_cuts => {
-                if let Some(reign) = self.history.reigns.values().next_back() {
+                if let Some(reign) = self.ledger.reigns.values().next_back() {
                     self.members[reign.member].faults.effects_until_cut = Some(self.rng.between(1, 30));
                 }
             }
@@ -90,7 +90,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Members whose disks were lost, or may have been, as a set of bits. They cannot vote until they have caught up.
-    pub(super) fn without_history(&self) -> u64 {
+    pub(super) fn without_lineage(&self) -> u64 {
         let is_new = |epoch: Option<i64>| self.plan.doubts_empty_disks && epoch.is_none_or(|epoch| epoch == 0);
         let without = self.members.iter().filter(|member| member.lost || is_new(member.epochs.current));
         without.fold(0, |all, member| all | 1 << member.id)
@@ -99,13 +99,13 @@ impl<M: Machine> Cluster<M> {
     /// Whether every list of servers that may still decide has a quorum without this member and those that are
     /// `missed`.
     pub(super) fn can_spare(&self, member: usize, missed: u64) -> bool {
-        let mut lists = self.history.lists_from(self.oldest_list());
+        let mut lists = self.ledger.lists_from(self.oldest_list());
         lists.all(|list| list.voters() & 1 << member == 0 || list.can_spare(missed | 1 << member))
     }
 
     /// A leader may log a list that is on its way before it notices the loss, and the ensemble would rightly refuse.
     pub(super) fn can_spare_disk(&self, member: usize) -> bool {
-        let (without, voters) = (self.without_history(), self.liveness.asked_voters);
+        let (without, voters) = (self.without_lineage(), self.liveness.asked_voters);
         let mut asked = self.connections.values().flat_map(|it| &it.link.checker.asked);
         let is_needed = voters & 1 << member != 0
             && !QuorumRule::from(voters).can_spare(without | 1 << member)
@@ -123,7 +123,7 @@ impl<M: Machine> Cluster<M> {
         }
         self.kill(member);
         // The leader may have transactions that were only on this disk besides its own.
-        let leader = self.history.reigns.values().next_back().map(|reign| reign.member);
+        let leader = self.ledger.reigns.values().next_back().map(|reign| reign.member);
         if let Some(leader) = leader.filter(|_| self.rng.chance(500)) {
             self.kill(leader);
         }
@@ -145,7 +145,7 @@ impl<M: Machine> Cluster<M> {
         let mut here: Vec<bool> = (0..count).map(|_| self.peer_rng.chance(500)).collect();
         if self.peer_rng.chance(400) {
             // A single member against all others, sometimes the leader.
-            let alone = match self.history.reigns.values().next_back() {
+            let alone = match self.ledger.reigns.values().next_back() {
                 Some(reign) if self.peer_rng.chance(500) => reign.member,
                 _ => self.peer_rng.index(count),
             };

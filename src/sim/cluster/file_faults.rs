@@ -93,7 +93,7 @@ impl<M: Machine> Cluster<M> {
         this.epochs.notes[directory] = this.file_faults.note.or(this.epochs.notes[directory]);
         this.epochs.identity = identity.or(this.epochs.identity);
         match identity.and_then(Identity::agreed).filter(|_| !this.file_faults.is_foreign) {
-            Some(id) if *self.history.identity.get_or_insert(id) != id => {
+            Some(id) if *self.ledger.identity.get_or_insert(id) != id => {
                 Err(format!("member {member} agrees to a second identity, {id} (invariant 51)"))
             }
             _ => Ok(()),
@@ -168,12 +168,12 @@ impl<M: Machine> Cluster<M> {
         true
     }
 
-    /// Checks the epochs of a start that has trusted its disk after a file fault. The caller checks the history.
+    /// Checks the epochs of a start that has trusted its disk after a file fault. The caller checks the lineage.
     pub(super) fn check_trusted_epochs(&mut self, member: usize, epochs: (i64, i64)) -> Result<(), String> {
         let this = &mut self.members[member];
         let Some((accepted, current)) = this.file_faults.unseen.take() else { return Ok(()) };
         this.lost = false;
-        // Every start would take the same from the history.
+        // Every start would take the same from the lineage.
         this.epochs.accepted.get_or_insert(epochs.0);
         match (epochs.0 < accepted, epochs.1 < current) {
             (false, false) => Ok(()),
@@ -213,7 +213,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// A disk that is damaged, or another ensemble's, stays as it is until a leader has given it a history.
+    /// A disk that is damaged, or another ensemble's, stays as it is until a leader has given it a lineage.
     pub(super) fn check_disk_is_kept(&self, member: usize, effect: &DiskEffect) -> Result<(), String> {
         let this = &self.members[member];
         let destroys = match effect {
@@ -235,7 +235,7 @@ impl<M: Machine> Cluster<M> {
     /// Where all voters run, all members come to one identity.
     pub(super) fn must_share_an_identity(&mut self) -> Result<(), String> {
         let is_due =
-            M::SPEAKS_ZAB && self.history.has_leaders && self.liveness.away.is_empty() && !self.plan.hostile_peers;
+            M::SPEAKS_ZAB && self.ledger.has_leaders && self.liveness.away.is_empty() && !self.plan.hostile_peers;
         let end = self.now + self.plan.election_us();
         while is_due && !self.is_sabotaged(Sabotage::NoIdentities) {
             let identities: BTreeSet<_> = self.members.iter().map(|member| member.epochs.identity).collect();

@@ -57,7 +57,7 @@ impl<M: Machine> Cluster<M> {
 
     /// The leader, any member, or all.
     fn draw_victims(&mut self) -> Vec<usize> {
-        match (self.rng.below(5), self.history.reigns.values().next_back()) {
+        match (self.rng.below(5), self.ledger.reigns.values().next_back()) {
             (0, _) => (0..self.members.len()).collect(),
             (1 | 2, Some(reign)) => vec![reign.member],
             _ => vec![self.rng.index(self.members.len())],
@@ -119,7 +119,7 @@ impl<M: Machine> Cluster<M> {
 
     /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner flaps.
     pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), String> {
-        let away = self.liveness.away.iter().fold(self.without_history(), |all, member| all | 1 << member);
+        let away = self.liveness.away.iter().fold(self.without_lineage(), |all, member| all | 1 << member);
         let Some(member) = self.pick_learner().filter(|it| self.can_spare(*it, away) && !self.plan.hostile_peers)
         else {
             return Ok(());
@@ -133,9 +133,9 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn must_expire_in_time(&mut self, hiccup: Hiccup, member: usize, within_us: u64) -> Result<(), String> {
         let died = self.now;
         for step in 0.. {
-            let Some((session, _)) = self.history.commits.model.sessions_at(i64::MAX).next() else { break };
+            let Some((session, _)) = self.ledger.commits.model.sessions_at(i64::MAX).next() else { break };
             let silent_us =
-                self.now - self.history.reigns.values().next_back().map_or(died, |reign| reign.since.max(died));
+                self.now - self.ledger.reigns.values().next_back().map_or(died, |reign| reign.since.max(died));
             if silent_us > within_us || self.now > died + 3 * within_us {
                 return Err(format!(
                     "with one {hiccup:?} of member {member} after the other, session {session:#x} outlives its client by {silent_us} us (invariant 63)"

@@ -34,7 +34,7 @@ impl<M: Machine> Cluster<M> {
         let inventory = Inventory::take(&Media(&this.disk)).map_err(unreadable)?;
         let state = rebuild(&Media(&this.disk), &inventory, rules, None, 1, |_, _| {}).map_err(unreadable)?.state;
         let zxid = state.zxid;
-        // In the middle of a synchronization, the epoch file is behind the history. No Apache server would start from
+        // In the middle of a synchronization, the epoch file is behind the lineage. No Apache server would start from
         // that.
         if zxid.0 == 0 || this.epochs.current < Some(zxid.epoch().max(inventory.epoch)) {
             return Ok(());

@@ -64,13 +64,13 @@ impl<M: Machine> Cluster<M> {
         let ticks = u64::from(self.plan.sync_limit + 5);
         let end = self.now + ticks * self.plan.tick_ms as u64 * 1000 + 2 * self.plan.fail_over_us();
         let within_us = self.plan.fail_over_us() + NOTICE_US * (failed.len() as u64).saturating_sub(1);
-        let (mut due, mut since, mut lags_since) = (self.history.committed(), self.now, None);
+        let (mut due, mut since, mut lags_since) = (self.ledger.committed(), self.now, None);
         while self.now < end && self.is_minority(self.liveness.failed) {
             self.write_at_the_healthy()?;
             self.run_until(self.now + WRITE_EVERY_US)?;
             let behind = self.healthy_voters_behind(due);
             if behind.is_empty() {
-                (due, since) = (self.history.committed(), self.now);
+                (due, since) = (self.ledger.committed(), self.now);
             } else if self.now - since > within_us {
                 return Err(format!(
                     "with {failed:?} nothing is committed at the members {behind:?} for {} ms (invariant 40)",
@@ -87,7 +87,7 @@ impl<M: Machine> Cluster<M> {
     /// Begins a hand-over, a reconfiguration or an election, for the fault to interrupt. Returns a member that takes
     /// part.
     fn begin_transition(&mut self) -> Result<Option<usize>, String> {
-        let Some(leader) = self.history.reigns.values().next_back().map(|reign| reign.member) else { return Ok(None) };
+        let Some(leader) = self.ledger.reigns.values().next_back().map(|reign| reign.member) else { return Ok(None) };
         let mut involved = None;
         match self.rng.below(5) {
             0 => involved = self.hand_over(leader, None)?.ok().map(|successor| successor.0 as usize - 1),
@@ -109,8 +109,8 @@ impl<M: Machine> Cluster<M> {
 
     /// Whether every list of servers that may still decide has a quorum without these members.
     fn is_minority(&self, members: u64) -> bool {
-        let missed = self.liveness.away.iter().fold(members | self.without_history(), |all, member| all | 1 << member);
-        self.history.lists_from(self.oldest_list()).all(|list| list.can_spare(missed))
+        let missed = self.liveness.away.iter().fold(members | self.without_lineage(), |all, member| all | 1 << member);
+        self.ledger.lists_from(self.oldest_list()).all(|list| list.can_spare(missed))
     }
 
     fn fail_minority(&mut self, involved: Option<usize>) -> Vec<(usize, LastingFault)> {
@@ -183,16 +183,16 @@ impl<M: Machine> Cluster<M> {
 
     /// The healthy voters that have not shown their clients anything behind `zxid`.
     fn healthy_voters_behind(&self, zxid: i64) -> Vec<usize> {
-        let voters = self.history.lists_in(self.history.committed()).next().map_or(0, |(_, list)| list.voters());
+        let voters = self.ledger.lists_in(self.ledger.committed()).next().map_or(0, |(_, list)| list.voters());
         let healthy = self.present().into_iter().filter(|member| voters & !self.liveness.failed & 1 << member != 0);
         let shown = |member: usize| self.members[member].server.as_ref().map_or(0, |server| server.applied[0]);
-        healthy.filter(|member| self.history.place(shown(*member)) <= zxid).collect()
+        healthy.filter(|member| self.ledger.place(shown(*member)) <= zxid).collect()
     }
 
     /// Checks that no leader says that this member, whose disk hangs, is in step.
     fn check_not_in_step(&mut self, member: usize, lags_since: &mut Option<u64>) -> Result<(), String> {
         let this = &self.members[member];
-        if !this.votes || self.history.holds(this.durable, self.history.committed()) {
+        if !this.votes || self.ledger.holds(this.durable, self.ledger.committed()) {
             return Ok(());
         }
         let lag_us = self.now - *lags_since.get_or_insert(self.now);

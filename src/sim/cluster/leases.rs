@@ -55,10 +55,10 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn ended(&mut self, expired: Vec<Expired>) -> Result<(), String> {
         for Expired { session, opened_ms } in expired {
             self.expiry.forget(session);
-            if !self.history.has_leaders {
+            if !self.ledger.has_leaders {
                 continue; // `standalone_expiry` is stricter.
             }
-            if self.history.commits.operator_ends.contains(&session) {
+            if self.ledger.commits.operator_ends.contains(&session) {
                 // The operator does not wait for the lease, which ends within the longest timeout.
                 self.expiries.0.insert(session, self.now + 20 * self.plan.tick_ms as u64 * 1000);
                 continue;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use ringkeeper_wire::base::Epoch;
 
-use super::history::{History, Reign, epoch_of};
+use super::ledger::{Ledger, Reign, epoch_of};
 use super::packets::*;
 use crate::commit::Expired;
 
@@ -36,7 +36,7 @@ pub struct LeaderOutput {
     pub proposed: Vec<Vec<u8>>,
     /// The leader has committed transactions.
     pub commits: bool,
-    /// The learner begins to take over a history.
+    /// The learner begins to take over a lineage.
     pub begins_sync: bool,
     pub sends_snapshot: bool,
 }
@@ -101,19 +101,19 @@ impl PeerLinkChecker {
         bytes: &[u8],
         leader: &Standing,
         now: u64,
-        history: &mut History,
+        ledger: &mut Ledger,
     ) -> Result<LeaderOutput, String> {
         self.from_leader.push(bytes);
         let mut news = LeaderOutput::default();
         while let Some(packet) = self.from_leader.next() {
-            let before = history.proposal_count();
-            let ends = self.check_leader_packet(&packet, leader, now, history);
+            let before = ledger.proposal_count();
+            let ends = self.check_leader_packet(&packet, leader, now, ledger);
             let shown = |why| format!("packet {} of {:#x} from a leader: {why}", packet.kind, packet.zxid);
             news.expired.extend(ends.map_err(shown)?);
             news.commits |= matches!(packet.kind, COMMIT | INFORM);
             news.sends_snapshot |= packet.kind == SNAP;
             news.begins_sync |= matches!(packet.kind, DIFF | TRUNC | SNAP);
-            if history.proposal_count() > before {
+            if ledger.proposal_count() > before {
                 news.proposed.extend(packet.data);
             }
         }
@@ -125,7 +125,7 @@ impl PeerLinkChecker {
         packet: &Packet,
         leader: &Standing,
         now: u64,
-        history: &mut History,
+        ledger: &mut Ledger,
     ) -> Result<Vec<Expired>, String> {
         let zxid = packet.zxid;
         // A leader syncs an observer with proposals, too, and then sends it what is committed.
@@ -146,7 +146,7 @@ impl PeerLinkChecker {
                 }
             }
             PROPOSAL if proposes => {
-                history.on_proposal(leader.member, self.tail, zxid, packet.body())?;
+                ledger.on_proposal(leader.member, self.tail, zxid, packet.body())?;
                 self.tail = zxid;
                 self.pending.push_back(zxid);
             }
@@ -157,19 +157,19 @@ impl PeerLinkChecker {
                 if self.pending.pop_front() != Some(zxid) {
                     return Err("it is not the oldest that was proposed here (invariant 28)".into());
                 }
-                return self.on_commit(zxid, leader, history);
+                return self.on_commit(zxid, leader, ledger);
             }
             INFORM if self.phase >= SyncPhase::Syncing && self.observer => {
-                history.on_proposal(leader.member, self.tail, zxid, packet.body())?;
+                ledger.on_proposal(leader.member, self.tail, zxid, packet.body())?;
                 self.tail = zxid;
-                return self.on_commit(zxid, leader, history);
+                return self.on_commit(zxid, leader, ledger);
             }
-            NEW_LEADER if self.phase == SyncPhase::Syncing => self.on_new_leader(zxid, leader, now, history)?,
+            NEW_LEADER if self.phase == SyncPhase::Syncing => self.on_new_leader(zxid, leader, now, ledger)?,
             UP_TO_DATE if self.phase == SyncPhase::Taken => {
                 self.phase = SyncPhase::Live;
-                let ended = history.on_established(self.epoch)?;
+                let ended = ledger.on_established(self.epoch)?;
                 // Another leader may have been established meanwhile. This one does not know its commits.
-                self.committed = if epoch_of(history.shown_most()) <= self.epoch { history.committed() } else { 0 };
+                self.committed = if epoch_of(ledger.shown_most()) <= self.epoch { ledger.committed() } else { 0 };
                 return Ok(ended);
             }
             PING if self.phase >= SyncPhase::Promised => {}
@@ -183,8 +183,8 @@ impl PeerLinkChecker {
         Ok(Vec::new())
     }
 
-    /// NEWLEADER: the learner has the initial history of the epoch, which its leader's own disk vouches for.
-    fn on_new_leader(&mut self, zxid: i64, leader: &Standing, now: u64, history: &mut History) -> Result<(), String> {
+    /// NEWLEADER: the learner has the initial lineage of the epoch, which its leader's own disk vouches for.
+    fn on_new_leader(&mut self, zxid: i64, leader: &Standing, now: u64, ledger: &mut Ledger) -> Result<(), String> {
         if zxid != self.epoch.begin().0 || leader.current != Some(self.epoch) {
             return Err(format!(
                 "the epoch is {:#x}, its own disk has {:?} (invariant 24)",
@@ -194,15 +194,15 @@ impl PeerLinkChecker {
         let reign = Reign {
             member: leader.member,
             life: leader.life,
-            history: history.place(leader.logged),
-            committed: history.committed(),
+            ledger: ledger.place(leader.logged),
+            committed: ledger.committed(),
             since: now,
             established: false,
             supporters: 1 << leader.member,
         };
-        history.on_new_leader(self.epoch, reign)?;
-        let due = history.reigns.get(&self.epoch).map_or(0, |reign| reign.history);
-        if !history.holds(self.tail, due) {
+        ledger.on_new_leader(self.epoch, reign)?;
+        let due = ledger.reigns.get(&self.epoch).map_or(0, |reign| reign.ledger);
+        if !ledger.holds(self.tail, due) {
             return Err(format!(
                 "it follows {:#x}, the initial history ends at {due:#x} (invariants 27, 28)",
                 self.tail
@@ -213,30 +213,25 @@ impl PeerLinkChecker {
     }
 
     /// A commit within the synchronisation by a leader that is not established yet is no promise to anybody.
-    fn on_commit(&mut self, zxid: i64, leader: &Standing, history: &mut History) -> Result<Vec<Expired>, String> {
-        if history.reigns.get(&self.epoch).is_some_and(|reign| reign.established) {
-            return history.on_claim(&format!("the leader, member {},", leader.member), zxid);
+    fn on_commit(&mut self, zxid: i64, leader: &Standing, ledger: &mut Ledger) -> Result<Vec<Expired>, String> {
+        if ledger.reigns.get(&self.epoch).is_some_and(|reign| reign.established) {
+            return ledger.on_claim(&format!("the leader, member {},", leader.member), zxid);
         }
         Ok(Vec::new())
     }
 
     /// The learner sends bytes.
-    pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, history: &mut History) -> Result<(), String> {
+    pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
         self.from_learner.push(bytes);
         while let Some(packet) = self.from_learner.next() {
-            self.check_learner_packet(&packet, learner, history).map_err(|why| {
+            self.check_learner_packet(&packet, learner, ledger).map_err(|why| {
                 format!("packet {} of {:#x} from learner {learner:?}: {why}", packet.kind, packet.zxid)
             })?;
         }
         Ok(())
     }
 
-    fn check_learner_packet(
-        &mut self,
-        packet: &Packet,
-        learner: &Standing,
-        history: &mut History,
-    ) -> Result<(), String> {
+    fn check_learner_packet(&mut self, packet: &Packet, learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
         let zxid = packet.zxid;
         match packet.kind {
             FOLLOWER_INFO | OBSERVER_INFO if self.phase == SyncPhase::Fresh => {
@@ -257,15 +252,15 @@ impl PeerLinkChecker {
                     // its quorum while it synchronized the observer. But some leader has proposed it. The observer gets
                     // all later transactions.
                     self.tail = zxid.max(0);
-                    return match history.knows(history.place(self.tail)) {
+                    return match ledger.knows(ledger.place(self.tail)) {
                         true => Ok(()),
                         false => Err("nobody proposed it (invariant 43)".into()),
                     };
                 }
-                if zxid >= 0 && history.place(zxid) != history.place(learner.durable) {
+                if zxid >= 0 && ledger.place(zxid) != ledger.place(learner.durable) {
                     return Err("that is not what is on its disk (invariant 31)".into());
                 }
-                // A member without a history names no zxid, and does not count.
+                // A member without a lineage names no zxid, and does not count.
                 if zxid >= 0 && epoch != Some(-1) {
                     let claimed = epoch.map(|epoch| Epoch(epoch.into()));
                     if claimed != learner.current && claimed != learner.current_file {
@@ -275,20 +270,20 @@ impl PeerLinkChecker {
                         return Err("no epoch of its own vouches for that history (invariant 24)".into());
                     }
                     if learner.votes {
-                        history.on_promise(self.epoch, learner.member)?;
+                        ledger.on_promise(self.epoch, learner.member)?;
                     }
                 }
                 self.tail = zxid.max(0);
             }
             ACK if zxid as u32 == 0 && self.phase == SyncPhase::Offered => {
-                self.on_new_leader_ack(zxid, learner, history)?
+                self.on_new_leader_ack(zxid, learner, ledger)?
             }
             ACK if zxid as u32 == 0 && self.phase == SyncPhase::Live => {}
             ACK if self.phase >= SyncPhase::Taken => {
                 if self.observer {
                     return Err("an observer acknowledges (invariant 43)".into());
                 }
-                if !history.knows(zxid) || !history.holds(learner.durable, zxid) {
+                if !ledger.knows(zxid) || !ledger.holds(learner.durable, zxid) {
                     return Err("it is not on its disk (invariant 33)".into());
                 }
                 if zxid <= self.last_ack {
@@ -306,13 +301,13 @@ impl PeerLinkChecker {
         Ok(())
     }
 
-    /// The learner has taken over the history. The history and then the epoch must be on its disk.
-    fn on_new_leader_ack(&mut self, zxid: i64, learner: &Standing, history: &mut History) -> Result<(), String> {
+    /// The learner has taken over the lineage. The lineage and then the epoch must be on its disk.
+    fn on_new_leader_ack(&mut self, zxid: i64, learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
         self.phase = SyncPhase::Taken;
         if zxid != self.epoch.begin().0 {
             return Err(format!("the epoch is {:#x} (invariant 28)", self.epoch.0));
         }
-        let Some(reign) = history.reigns.get(&self.epoch).copied() else {
+        let Some(reign) = ledger.reigns.get(&self.epoch).copied() else {
             return Err("nobody leads that epoch (invariant 28)".into());
         };
         if !learner.logs {
@@ -321,10 +316,10 @@ impl PeerLinkChecker {
         if learner.current != Some(self.epoch) {
             return Err("the epoch is not on its disk (invariant 33)".into());
         }
-        if !history.holds(learner.durable, reign.history) {
-            return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.history));
+        if !ledger.holds(learner.durable, reign.ledger) {
+            return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.ledger));
         }
-        if let Some(reign) = history.reigns.get_mut(&self.epoch) {
+        if let Some(reign) = ledger.reigns.get_mut(&self.epoch) {
             reign.supporters |= 1 << learner.member;
         }
         Ok(())
@@ -365,77 +360,77 @@ mod tests {
     }
 
     /// A link up to the learner's ACK of NEWLEADER, with the right packets.
-    fn taken(history: &mut History) -> PeerLinkChecker {
+    fn taken(ledger: &mut Ledger) -> PeerLinkChecker {
         let mut checker = PeerLinkChecker::new();
         let (leader, mut learner) = (standing(0, 0, 1), standing(1, 0, 0));
-        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, history).unwrap();
-        checker.on_leader(&packet(LEADER_INFO, E1, Some(&[0, 1, 0, 0])), &leader, 0, history).unwrap();
-        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, history).unwrap();
-        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, history).unwrap();
-        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, history).unwrap();
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, ledger).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, Some(&[0, 1, 0, 0])), &leader, 0, ledger).unwrap();
+        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, ledger).unwrap();
+        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, ledger).unwrap();
+        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, ledger).unwrap();
         learner.current = Some(Epoch(1));
-        checker.on_learner(&packet(ACK, E1, None), &learner, history).unwrap();
+        checker.on_learner(&packet(ACK, E1, None), &learner, ledger).unwrap();
         checker
     }
 
-    fn history() -> History {
-        History::new(Commits::new(), 0b111)
+    fn ledger() -> Ledger {
+        Ledger::new(Commits::new(), 0b111)
     }
 
     #[test]
     fn a_correct_link_passes() {
-        let mut history = history();
-        let mut checker = taken(&mut history);
+        let mut ledger = ledger();
+        let mut checker = taken(&mut ledger);
         let leader = standing(0, 0, 1);
-        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
-        checker.on_leader(&packet(PROPOSAL, E1 + 1, Some(&txn(E1 + 1))), &leader, 0, &mut history).unwrap();
-        let early = checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, 0, 1), &mut history);
+        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut ledger).unwrap();
+        checker.on_leader(&packet(PROPOSAL, E1 + 1, Some(&txn(E1 + 1))), &leader, 0, &mut ledger).unwrap();
+        let early = checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, 0, 1), &mut ledger);
         assert!(early.is_err_and(|why| why.contains("invariant 33")));
-        (0..2).for_each(|member| history.on_durable(member, E1 + 1));
-        checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, E1 + 1, 1), &mut history).unwrap();
-        checker.on_leader(&packet(COMMIT, E1 + 1, None), &leader, 0, &mut history).unwrap();
-        assert_eq!(history.committed(), E1 + 1);
+        (0..2).for_each(|member| ledger.on_durable(member, E1 + 1));
+        checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, E1 + 1, 1), &mut ledger).unwrap();
+        checker.on_leader(&packet(COMMIT, E1 + 1, None), &leader, 0, &mut ledger).unwrap();
+        assert_eq!(ledger.committed(), E1 + 1);
     }
 
     #[test]
     fn commits_keep_the_order_of_proposals() {
-        let mut history = history();
-        let mut checker = taken(&mut history);
+        let mut ledger = ledger();
+        let mut checker = taken(&mut ledger);
         let leader = standing(0, 0, 1);
-        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut history).unwrap();
+        checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut ledger).unwrap();
         for counter in 1..=2 {
             let bytes = packet(PROPOSAL, E1 + counter, Some(&txn(E1 + counter)));
-            checker.on_leader(&bytes, &leader, 0, &mut history).unwrap();
+            checker.on_leader(&bytes, &leader, 0, &mut ledger).unwrap();
         }
-        let swapped = checker.on_leader(&packet(COMMIT, E1 + 2, None), &leader, 0, &mut history);
+        let swapped = checker.on_leader(&packet(COMMIT, E1 + 2, None), &leader, 0, &mut ledger);
         assert!(swapped.is_err_and(|why| why.contains("invariant 28")));
     }
 
     #[test]
     fn no_promise_before_it_is_on_disk() {
-        let mut history = history();
+        let mut ledger = ledger();
         let mut checker = PeerLinkChecker::new();
         let (leader, learner) = (standing(0, 0, 1), standing(1, 0, 0));
-        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
-        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut ledger).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut ledger).unwrap();
         let forgetful = Standing { accepted: Some(Epoch::ZERO), ..learner };
-        let told = checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &forgetful, &mut history);
+        let told = checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &forgetful, &mut ledger);
         assert!(told.is_err_and(|why| why.contains("invariants 23, 33")));
         let mut checker = PeerLinkChecker::new();
-        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut history).unwrap();
-        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut history).unwrap();
-        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, &mut history).unwrap();
-        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, &mut history).unwrap();
-        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, &mut history).unwrap();
-        let early = checker.on_learner(&packet(ACK, E1, None), &learner, &mut history);
+        checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut ledger).unwrap();
+        checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut ledger).unwrap();
+        checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &learner, &mut ledger).unwrap();
+        checker.on_leader(&packet(DIFF, 0, None), &leader, 0, &mut ledger).unwrap();
+        checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, &mut ledger).unwrap();
+        let early = checker.on_learner(&packet(ACK, E1, None), &learner, &mut ledger);
         assert!(early.is_err_and(|why| why.contains("invariant 33")));
     }
 
     #[test]
     fn nobody_serves_without_a_quorum() {
-        let mut history = History::new(Commits::new(), 0b11111);
-        let mut checker = taken(&mut history);
-        let told = checker.on_leader(&packet(UP_TO_DATE, -1, None), &standing(0, 0, 1), 0, &mut history);
+        let mut ledger = Ledger::new(Commits::new(), 0b11111);
+        let mut checker = taken(&mut ledger);
+        let told = checker.on_leader(&packet(UP_TO_DATE, -1, None), &standing(0, 0, 1), 0, &mut ledger);
         assert!(told.is_err_and(|why| why.contains("without a quorum")));
     }
 }

@@ -5,7 +5,7 @@
 use ringkeeper_wire::base::Epoch;
 use ringkeeper_wire::marks::mark;
 
-use super::history::epoch_of;
+use super::ledger::epoch_of;
 use super::machine::Machine;
 use super::member::{PendingFaults, Stop};
 use super::network::Wire;
@@ -97,7 +97,7 @@ impl<M: Machine> Cluster<M> {
         self.must_fail_over()?;
         self.must_hand_over()?;
         self.await_service()?;
-        let epoch = self.history.reigns.keys().next_back().copied().unwrap_or_default();
+        let epoch = self.ledger.reigns.keys().next_back().copied().unwrap_or_default();
         self.must_keep_idle_sessions()?;
         self.must_roll_epochs_over()?;
         self.must_agree()?;
@@ -106,7 +106,7 @@ impl<M: Machine> Cluster<M> {
         self.must_answer_ruok()?;
         self.must_keep_leader(epoch)?;
         self.must_deliver_last_commit()?;
-        let may_fail = self.history.has_leaders && !self.plan.hostile_peers;
+        let may_fail = self.ledger.has_leaders && !self.plan.hostile_peers;
         if self.plan.lasting_faults && may_fail { self.must_survive_lasting_faults() } else { self.must_expire_all() }
     }
 
@@ -120,9 +120,7 @@ impl<M: Machine> Cluster<M> {
     /// The last writes may have been those of an epoch that the faults had ended already.
     pub(super) fn await_service(&mut self) -> Result<(), String> {
         let end = self.now + self.plan.election_us();
-        while self.history.has_leaders
-            && self.now < end
-            && !self.present().into_iter().all(|member| self.serves(member))
+        while self.ledger.has_leaders && self.now < end && !self.present().into_iter().all(|member| self.serves(member))
         {
             self.run_until(self.now + 10_000)?;
         }
@@ -141,8 +139,8 @@ impl<M: Machine> Cluster<M> {
         if self.leave_a_bare_quorum() {
             return;
         }
-        // Members without their history count as absent.
-        let mut missed = self.without_history();
+        // Members without their lineage count as absent.
+        let mut missed = self.without_lineage();
         for member in 0..self.members.len() {
             let may = self.can_spare(member, missed);
             if may && !self.members[member].lost && self.rng.chance(150) {
@@ -163,8 +161,8 @@ impl<M: Machine> Cluster<M> {
     /// Every client must get a write done that it has sent after the healing.
     pub(super) fn must_serve(&mut self) -> Result<(), String> {
         let healed = self.now;
-        let floor = self.history.commits.ledger.len();
-        let before = self.history.committed();
+        let floor = self.ledger.commits.ledger.len();
+        let before = self.ledger.committed();
         let end = healed + self.plan.election_us();
         let mut done = vec![false; self.clients.len()];
         while self.now < end {
@@ -172,12 +170,12 @@ impl<M: Machine> Cluster<M> {
             for (client, done) in self.clients.iter().zip(&mut done) {
                 // Writes that were committed since the healing, and whose client has the answer.
                 let mut writes =
-                    self.history.commits.ledger.range((client.session, i32::MIN)..=(client.session, i32::MAX));
+                    self.ledger.commits.ledger.range((client.session, i32::MIN)..=(client.session, i32::MAX));
                 *done |= client.link.is_some()
                     && writes
                         .any(|((_, xid), zxid)| *zxid > before && client.asked.iter().all(|(asked, _)| asked != xid));
             }
-            if done.iter().all(|done| *done) && (done.is_empty() || self.history.commits.ledger.len() > floor) {
+            if done.iter().all(|done| *done) && (done.is_empty() || self.ledger.commits.ledger.len() > floor) {
                 self.summary.elections_ms = (self.now - healed) / 1000;
                 self.note(|| "every client is served".into());
                 return Ok(());
@@ -188,7 +186,7 @@ impl<M: Machine> Cluster<M> {
              present (invariant 39)",
             (self.now - healed) / 1000,
             done.iter().enumerate().filter(|(_, done)| !**done).map(|(client, _)| client).collect::<Vec<_>>(),
-            self.history.reigns.iter().next_back(),
+            self.ledger.reigns.iter().next_back(),
             self.present()
         ))
     }
@@ -252,7 +250,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Whether the member accepts clients, or leads an epoch that has begun: a leader may never accept any.
     pub(super) fn serves(&self, member: usize) -> bool {
-        let last = self.history.reigns.values().next_back();
+        let last = self.ledger.reigns.values().next_back();
         let has_begun = last.is_some_and(|reign| reign.member == member && reign.established);
         let server = self.members[member].server.as_ref();
         server.is_some_and(|server| {
@@ -262,7 +260,7 @@ impl<M: Machine> Cluster<M> {
 
     /// A running member that does not lead.
     pub(super) fn pick_learner(&mut self) -> Option<usize> {
-        let leader = self.history.reigns.values().next_back()?.member;
+        let leader = self.ledger.reigns.values().next_back()?.member;
         let learners: Vec<usize> = self.present().into_iter().filter(|member| *member != leader).collect();
         (!learners.is_empty()).then(|| *self.rng.pick(&learners))
     }
@@ -286,13 +284,13 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// Waits until every running voter has taken over the history of one leader, in an epoch after `epoch`.
+    /// Waits until every running voter has taken over the lineage of one leader, in an epoch after `epoch`.
     pub(super) fn must_follow(&mut self, epoch: Epoch, within_us: u64) -> Result<(), String> {
         let end = self.now + within_us;
         loop {
             let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
             let voters = voters.fold(0, |mask, member| mask | 1 << member);
-            let last = self.history.reigns.iter().next_back();
+            let last = self.ledger.reigns.iter().next_back();
             if last
                 .is_some_and(|(last, reign)| *last > epoch && reign.established && reign.supporters & voters == voters)
             {
@@ -316,7 +314,7 @@ impl<M: Machine> Cluster<M> {
         let is_anew = self.plan.snapshots_only;
         // While a learner seems to be synchronizing, a leader delays the end of its epoch by up to initLimit.
         let is_long = self.plan.init_limit > 10;
-        !has_observer_masters && !is_short && !is_anew && !is_long && self.history.has_leaders
+        !has_observer_masters && !is_short && !is_anew && !is_long && self.ledger.has_leaders
     }
 
     /// Leadership moves under load, and no client may lose its connection (invariant 46).
@@ -332,14 +330,14 @@ impl<M: Machine> Cluster<M> {
         self.run_until(self.now + 2_000_000)?;
         self.liveness.busy = true;
         self.run_until(self.now + 300_000)?;
-        let Some((&epoch, &reign)) = self.history.reigns.iter().next_back() else { return Ok(()) };
+        let Some((&epoch, &reign)) = self.ledger.reigns.iter().next_back() else { return Ok(()) };
         let unserved = self.liveness.unserved;
         let successor =
             self.hand_over(reign.member, None)?.map_err(|why| format!("no hand-over: {why} (invariant 46)"))?;
         self.must_follow(epoch, 1_000_000).map_err(|why| format!("after a hand-over: {why} (invariant 46)"))?;
         self.run_until(self.now + 300_000)?;
         (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
-        let leader = self.history.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
+        let leader = self.ledger.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
         match self.liveness.unserved - unserved {
             0 if leader == Some(successor.0) => Ok(()),
             count => {
@@ -350,7 +348,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Two epochs are used up under load, and no client may lose its connection (invariant 46).
     fn must_roll_epochs_over(&mut self) -> Result<(), String> {
-        let last = |world: &Self| world.history.reigns.keys().next_back().copied().unwrap_or_default();
+        let last = |world: &Self| world.ledger.reigns.keys().next_back().copied().unwrap_or_default();
         if self.plan.epoch_txns_max == u32::MAX || !self.clients_may_wait() {
             return Ok(());
         }
@@ -395,8 +393,8 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let mut before = epoch;
-        for (epoch, reign) in self.history.reigns.range(epoch.next()..) {
-            if epoch_of(reign.history) != before || (reign.history as u32) < self.plan.epoch_txns_max {
+        for (epoch, reign) in self.ledger.reigns.range(epoch.next()..) {
+            if epoch_of(reign.ledger) != before || (reign.ledger as u32) < self.plan.epoch_txns_max {
                 return Err(format!(
                     "in the calm epoch {:#x} follows {:#x} without a reason: {reign:?} (invariants 25, 46)",
                     epoch.0, before.0
@@ -423,19 +421,19 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn differences(&self) -> Option<String> {
-        let model = &self.history.commits.model;
-        let committed = self.history.committed();
+        let model = &self.ledger.commits.model;
+        let committed = self.ledger.committed();
         for member in self.present() {
             let this = &self.members[member];
             let Some(server) = &this.server else { return Some(format!("member {member} is not up")) };
             if let Err(why) = model.describes(server.machine.tree(), committed) {
                 return Some(format!("member {member} at {committed:#x}: {why}"));
             }
-            let late = server.applied.iter().find(|applied| self.history.place(**applied) != committed);
+            let late = server.applied.iter().find(|applied| self.ledger.place(**applied) != committed);
             if let Some(applied) = late.filter(|_| M::SPEAKS_ZAB) {
                 return Some(format!("a shard of member {member} is at {applied:#x} of {committed:#x}"));
             }
-            if self.history.place(this.durable) != committed && this.logs && M::SPEAKS_ZAB {
+            if self.ledger.place(this.durable) != committed && this.logs && M::SPEAKS_ZAB {
                 return Some(format!("member {member} has {:#x} of {committed:#x} on its disk", this.durable));
             }
             if let Some(sessions) = server.machine.sessions()
@@ -452,15 +450,15 @@ impl<M: Machine> Cluster<M> {
         for client in 0..self.clients.len() {
             self.leave(client);
         }
-        if self.plan.repeats && self.history.has_leaders {
+        if self.plan.repeats && self.ledger.has_leaders {
             self.must_expire_beside_flapping()?;
         }
         let longest = 20 * self.plan.tick_ms as u64 * 1000;
         let end = self.now + longest * 2 + self.plan.election_us();
-        while self.now < end && self.history.commits.model.sessions_at(i64::MAX).next().is_some() {
+        while self.now < end && self.ledger.commits.model.sessions_at(i64::MAX).next().is_some() {
             self.run_until(self.now + 100_000)?;
         }
-        let model = &self.history.commits.model;
+        let model = &self.ledger.commits.model;
         if let Some((session, _)) = model.sessions_at(i64::MAX).next() {
             return Err(format!("session {session:#x} outlived its client (invariant 19)"));
         }

@@ -32,7 +32,7 @@ pub struct Start<'a> {
 pub struct Booted<M> {
     pub machine: M,
     pub effects: Effects,
-    /// The last zxid of the history that it has found.
+    /// The last zxid of the lineage that it has found.
     pub zxid: i64,
     pub report: String,
 }
@@ -164,7 +164,8 @@ impl Machine for Replica {
                 (ensemble.view, reconfig.offered, reconfig.own) = (lists.views.active, lists.views.next, lists.own);
             }
         }
-        let booted = replica::boot_with(&media as &dyn BootMedia, &settings, start.seed, now).map_err(|error| error.to_string())?;
+        let booted = replica::boot_with(&media as &dyn BootMedia, &settings, start.seed, now)
+            .map_err(|error| error.to_string())?;
         let damaged = booted.damaged.is_some();
         let zxid = if damaged { -1 } else { booted.replica.last_durable().0 };
         let report = format!("{} replayed, torn {:?}", booted.replayed, booted.torn);

@@ -1,5 +1,5 @@
 //! A member: the state machines since its last start, and the parts that survive a restart: the disk, the clocks, and
-//! the simulator's data about its history.
+//! the simulator's data about its lineage.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -154,7 +154,7 @@ pub struct Member<M> {
     pub stretches: BTreeMap<LinkId, Stretch>,
     /// Batches that were reported as written too early (sabotage).
     pub early: BTreeSet<BatchId>,
-    /// The new history was reported as published, but is not on the disk (sabotage).
+    /// The new lineage was reported as published, but is not on the disk (sabotage).
     pub stale: bool,
     pub clock: Clock,
     /// Until then another program takes all the room on its disk.
@@ -166,7 +166,7 @@ pub struct Member<M> {
     pub durable: i64,
     /// When it began to write its last batch.
     pub writes_since: u64,
-    /// The first journal segment of its history.
+    /// The first journal segment of its lineage.
     pub floor: u64,
     /// Its disk was damaged or replaced, and it has not caught up since. Its earlier promises do not count.
     pub lost: bool,
@@ -222,7 +222,7 @@ impl<M> Member<M> {
     }
 
     /// Updates `floor` and `epochs` from the snapshots on its disk. At a power cut, the snapshot that replaces the
-    /// history may already have had its name.
+    /// lineage may already have had its name.
     pub fn read_snapshot_heads(&mut self) {
         self.floor = self.disk.heads().map(|head| head.floor.0).max().unwrap_or(0);
         let ours = self.disk.heads().filter(|head| head.floor.0 == self.floor);

@@ -9,7 +9,7 @@
 //!   clients,   shards: the output of every connection   link_checker: every packet between leader
 //!   workload   (client_checker)                         and learner, as it leaves
 //!                \                                       /
-//!                 history: every proposal, the committed path, which disk has what (model, write_model)
+//!                 ledger: every proposal, the committed path, which disk has what (model, write_model)
 //! ```
 //!
 //! At first anything may fail, as long as a majority of voters keeps its disks. No acknowledged write may be lost, and
@@ -37,12 +37,12 @@ mod file_faults;
 mod flood;
 mod full_disks;
 mod hiccups;
-mod history;
 mod hostile_clients;
 mod hostile_peer;
 mod imports;
 mod lasting_faults;
 mod leases;
+mod ledger;
 mod link_checker;
 mod liveness;
 mod machine;
@@ -85,10 +85,10 @@ pub enum Sabotage {
     AckBeforeDisk,
     /// An epoch file is reported as written while it is only queued. So NEWLEADER is acknowledged too early.
     EpochBeforeDisk,
-    /// While a member takes over a history, its batches and its snapshot are reported as written at once. So the epoch
-    /// is on the disk before its history.
+    /// While a member takes over a lineage, its batches and its snapshot are reported as written at once. So the epoch
+    /// is on the disk before its lineage.
     EpochBeforeHistory,
-    /// The snapshot that replaces a history is reported as published, but the old history stays valid.
+    /// The snapshot that replaces a lineage is reported as published, but the old lineage stays valid.
     KeepsTruncated,
     /// A learner's shards get committed batches in a wrong order.
     CommitsOutOfOrder,

@@ -25,7 +25,7 @@ impl<M: Machine> Cluster<M> {
             if self.rng.chance(200) { self.rng.below(5_000) } else { self.rng.below(self.plan.fault_interval_us) };
         self.schedule_in(next, WorldEvent::Operator);
         let anybody = self.rng.index(self.members.len());
-        let leader = self.history.reigns.values().next_back().map_or(anybody, |reign| reign.member);
+        let leader = self.ledger.reigns.values().next_back().map_or(anybody, |reign| reign.member);
         match self.rng.below(10) {
             0..6 if self.plan.reconfigs => self.ask_for_reconfig(),
             6..9 if self.plan.hand_overs => {
@@ -80,7 +80,7 @@ impl<M: Machine> Cluster<M> {
         }
         let (mut joining, mut leaving, mut members) = (String::new(), String::new(), None);
         let somebody = self.rng.index(count);
-        let mut voters = self.history.lists_in(self.history.committed()).next().map_or(0, |(_, list)| list.voters());
+        let mut voters = self.ledger.lists_in(self.ledger.committed()).next().map_or(0, |(_, list)| list.voters());
         match self.rng.below(3) {
             0 => joining = self.any_line(somebody, &mut voters),
             1 => (leaving, voters) = ((somebody + 1).to_string(), voters & !(1 << somebody)),
@@ -93,11 +93,11 @@ impl<M: Machine> Cluster<M> {
         }
         // The leader may not have noticed the loss of a disk yet. With such a list logged, the ensemble would rightly
         // refuse.
-        let without = self.without_history() & voters;
+        let without = self.without_lineage() & voters;
         if without != 0 && !QuorumRule::from(voters).can_spare(without) {
             return;
         }
-        let known = self.history.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
+        let known = self.ledger.commits.model.node(CONFIG).map_or(0, |node| node.mzxid);
         let version = if known > 0 && self.rng.chance(300) { known } else { -1 };
         self.liveness.asked_voters = voters;
         self.ask(client, vec![Op::Reconfig { joining, leaving, members, version }]);
@@ -137,7 +137,7 @@ impl<M: Machine> Cluster<M> {
         self.schedule_for_member(member, latency, MemberEvent::EpochLands);
         self.target_fault(member);
         if active.version >> 32 > 0 && active.version as u32 > 0 {
-            let expired = self.history.on_claim(&format!("the list of member {member}"), active.version)?;
+            let expired = self.ledger.on_claim(&format!("the list of member {member}"), active.version)?;
             self.ended(expired)?;
         }
         Ok(())

@@ -132,7 +132,7 @@ fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(),
 }
 
 impl<M: Machine> Cluster<M> {
-    /// What a driver does before the disk effects of a new history.
+    /// What a driver does before the disk effects of a new lineage.
     pub(super) fn keep_past(&mut self, member: usize, effects: &[DiskEffect]) {
         let (this, past) = (&mut self.members[member], &mut self.past);
         let Some(succession) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_succession()) else {
@@ -220,7 +220,7 @@ impl<M: Machine> Cluster<M> {
             let _ = Source::new(&files, standing.durable, &bounds, now).drop_unneeded(&earlier::list(&files));
         }
         let is_model_behind =
-            reach.through.0 > self.history.committed() && self.history.may_be_committed(reach.through.0);
+            reach.through.0 > self.ledger.committed() && self.ledger.may_be_committed(reach.through.0);
         if is_model_behind || !rng.chance(past.asks_per_mille) {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl<M: Machine> Cluster<M> {
             || this.flip.is_some()
             || !this.corruptions.is_empty()
             || has_holes(&this.disk, reach.floor);
-        let (model, tree) = (&self.history.commits.model, replica.tree());
+        let (model, tree) = (&self.ledger.commits.model, replica.tree());
         let is_excused = |error: &Error| match error {
             Error::Damaged(gap) if gap.file.is_none() => true,
             Error::Damaged(_) | Error::NoSnapshot(_) => may_be_damaged,

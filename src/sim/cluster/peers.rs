@@ -146,7 +146,7 @@ impl<M: Machine> Cluster<M> {
         let Some((id, side)) = self.network.find(member, link) else { return Ok(()) };
         let standing = self.members[member].standing();
         let is_learner = side == 0 && self.network.wires.get(&id).is_some_and(|wire| wire.port == PeerPort::Quorum);
-        let forgets = is_learner && self.is_sabotaged(Sabotage::ForgetsTouches) && self.history.reigns.len() > 1;
+        let forgets = is_learner && self.is_sabotaged(Sabotage::ForgetsTouches) && self.ledger.reigns.len() > 1;
         let rewritten = forgets.then(|| packets::without_touches(bytes));
         let bytes = &*self.show_moves(rewritten.as_deref().unwrap_or(bytes));
         if M::SPEAKS_ZAB
@@ -154,9 +154,9 @@ impl<M: Machine> Cluster<M> {
         {
             let learner = wire.ends[0].member;
             if side == 0 {
-                wire.checker.on_learner(bytes, &standing, &mut self.history)?;
+                wire.checker.on_learner(bytes, &standing, &mut self.ledger)?;
             } else {
-                let news = wire.checker.on_leader(bytes, &standing, self.now, &mut self.history)?;
+                let news = wire.checker.on_leader(bytes, &standing, self.now, &mut self.ledger)?;
                 for body in news.proposed {
                     self.check_proposal(member, &body)?;
                 }

@@ -75,7 +75,7 @@ pub struct Plan {
     pub read_only_mode: bool,
     /// Observers have a log.
     pub observers_log: bool,
-    /// Faults hit members while they take over a history.
+    /// Faults hit members while they take over a lineage.
     pub targeted_faults: bool,
     /// After the faults, a member comes back under load.
     pub busy: bool,

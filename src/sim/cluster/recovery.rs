@@ -90,14 +90,14 @@ impl<M: Machine> Cluster<M> {
 
     /// The founder has a state that was proposed, with every committed transaction that any survivor has.
     fn check_founder(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), String> {
-        let (history, chosen) = (&self.history, state.zxid.0);
-        if history.digest(chosen) != Some(state.tree.digest()) {
+        let (ledger, chosen) = (&self.ledger, state.zxid.0);
+        if ledger.digest(chosen) != Some(state.tree.digest()) {
             return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed"));
         }
-        if !plan.may_lose_writes && !history.holds(chosen, history.committed()) {
-            return Err(format!("a recovery promises to lose nothing, and loses {:#x}", history.committed()));
+        if !plan.may_lose_writes && !ledger.holds(chosen, ledger.committed()) {
+            return Err(format!("a recovery promises to lose nothing, and loses {:#x}", ledger.committed()));
         }
-        if let Some((id, end)) = ends.iter().find(|(_, end)| !history.holds(chosen, history.committed_part(end.0))) {
+        if let Some((id, end)) = ends.iter().find(|(_, end)| !ledger.holds(chosen, ledger.committed_part(end.0))) {
             return Err(format!(
                 "a recovery from {chosen:#x} drops committed transactions that server {id} has in {end}"
             ));

@@ -1,6 +1,6 @@
 //! An operator restores an earlier state of the ensemble, during the faults (invariant 54).
 //!
-//! To the history a backup is one more proposal. It may be committed or cut off like any other, so all checks of disks,
+//! To the lineage a backup is one more proposal. It may be committed or cut off like any other, so all checks of disks,
 //! links and clients apply to it.
 
 use ringkeeper_machines::replica::{Effects, Inventory, State, rebuild, tree_rules};
@@ -24,11 +24,11 @@ pub struct Restoring {
 impl<M: Machine> Cluster<M> {
     pub(super) fn has_restores(&self) -> bool {
         let is_drawn = match self.options.sabotage {
-            // Half of them also spare files for the history.
+            // Half of them also spare files for the lineage.
             None => matches!(self.options.seed % 16, 0 | 4),
             Some(sabotage) => sabotage == Sabotage::RestoresSessions,
         };
-        is_drawn && self.history.has_leaders
+        is_drawn && self.ledger.has_leaders
     }
 
     /// Runs until `end`. Meanwhile backups are taken, and sent to whoever seems to lead.
@@ -38,7 +38,7 @@ impl<M: Machine> Cluster<M> {
             self.run_until(rng.between(self.now, self.now.midpoint(end)))?;
             let backup = self.take_backup(rng.index(self.members.len()));
             self.run_until(rng.between(self.now, self.now.midpoint(end)))?;
-            let leader = self.history.reigns.values().next_back().map(|reign| reign.member);
+            let leader = self.ledger.reigns.values().next_back().map(|reign| reign.member);
             if let Some((backup, leader)) = backup.zip(leader) {
                 self.send_backup(leader, backup)?;
             }
@@ -50,9 +50,9 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn take_backup(&self, member: usize) -> Option<State> {
         let (media, rules) = (Media(&self.members[member].disk), tree_rules(&self.plan.replica_settings(member)));
         let state = rebuild(&media, &Inventory::take(&media).ok()?, rules, None, 1, |_, _| {}).ok()?.state;
-        let (history, zxid) = (&self.history, state.zxid.0);
-        let is_committed = zxid as u32 > 0 && history.holds(history.committed(), zxid);
-        (is_committed && history.digest(zxid) == Some(state.tree.digest())).then_some(state)
+        let (ledger, zxid) = (&self.ledger, state.zxid.0);
+        let is_committed = zxid as u32 > 0 && ledger.holds(ledger.committed(), zxid);
+        (is_committed && ledger.digest(zxid) == Some(state.tree.digest())).then_some(state)
     }
 
     pub(super) fn send_backup(&mut self, member: usize, backup: State) -> Result<(), String> {
@@ -83,7 +83,7 @@ impl<M: Machine> Cluster<M> {
         let begins = out.disk.iter().any(|effect| matches!(effect, DiskEffect::SetAsideHistory { .. }));
         let Some(zxid) = server.machine.applied().filter(|_| begins) else { return Ok(()) };
         *proposed = Some(zxid);
-        self.history.on_restore(member, zxid, *backup, server.machine.tree().digest())?;
+        self.ledger.on_restore(member, zxid, *backup, server.machine.tree().digest())?;
         self.note(|| format!("member {member} proposes its backup as {zxid:#x}"));
         self.target_fault(member);
         Ok(())
@@ -99,7 +99,7 @@ impl<M: Machine> Cluster<M> {
         match (outcome, restoring.proposed) {
             (Ok(told), Some(proposed)) if told.0 == proposed => {
                 self.summary.restores += 1;
-                let expired = self.history.on_claim(&format!("the restore of member {member}"), proposed)?;
+                let expired = self.ledger.on_claim(&format!("the restore of member {member}"), proposed)?;
                 self.ended(expired)
             }
             (Err(why), proposed) if proposed.is_none() || !why.starts_with("Nothing was changed") => Ok(()),

@@ -18,7 +18,7 @@ pub struct Serving {
     pub(super) told: Vec<i64>,
     /// All clients are accepted.
     pub everybody: bool,
-    /// How often a shard was given another history.
+    /// How often a shard was given another lineage.
     pub reset_count: u64,
     /// How long each member was silent, in microseconds, on any wire between leader and learner.
     silent_us: Vec<u64>,
@@ -61,7 +61,7 @@ impl<M: Machine> Cluster<M> {
                 // here on.
                 serving.silent_us.fill(0);
                 let told = serving.told[shard];
-                if serving.everybody && M::SPEAKS_ZAB && !self.history.holds(told, due) {
+                if serving.everybody && M::SPEAKS_ZAB && !self.ledger.holds(told, due) {
                     return Err(format!(
                         "member {member} lets clients in, but shard {shard} knows only {told:#x} of {due:#x}, which was \
                          committed when its leader called it up to date (invariants 7, 8)"
@@ -76,11 +76,11 @@ impl<M: Machine> Cluster<M> {
     /// The last committed zxid at the moment when the member joined the ensemble. It must have all transactions up to
     /// it before it serves clients.
     fn due_at(&self, member: usize) -> i64 {
-        let leads = self.history.reigns.values().next_back().filter(|reign| reign.member == member);
+        let leads = self.ledger.reigns.values().next_back().filter(|reign| reign.member == member);
         let learns = self.network.wires.values().filter(|wire| wire.port == PeerPort::Quorum);
         let learns = learns.filter(|wire| wire.ends[0].member == member && wire.ends[0].open);
         let learned = learns.filter_map(|wire| wire.checker.committed_when_live()).max();
-        learned.or(leads.map(|reign| reign.history)).unwrap_or(0)
+        learned.or(leads.map(|reign| reign.ledger)).unwrap_or(0)
     }
 
     /// Checks a member directly after its tick.
@@ -103,7 +103,7 @@ impl<M: Machine> Cluster<M> {
         if machine.leads() {
             let version = lists.as_ref().map_or(0, |lists| lists.views.active.version);
             let members = reachable.iter().fold(0, |all, other| all | 1 << *other);
-            if !self.history.lists_from(version).take(1).all(|quorum_rule| quorum_rule.is_quorum(members)) {
+            if !self.ledger.lists_from(version).take(1).all(|quorum_rule| quorum_rule.is_quorum(members)) {
                 return Err(format!("member {member} leads, but hears only {reachable:?} (invariant 37)"));
             }
         } else if reachable.len() == 1 {

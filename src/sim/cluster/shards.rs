@@ -31,7 +31,7 @@ impl<M: Machine> Cluster<M> {
         let Some(mail) = server.to_shard[shard].queue.pop_front() else { return Ok(()) };
         let mut before = server.applied[shard];
         if let ToShard::Reset(past) = &mail {
-            // From now on the shard has another history. The checks of its replies tell whether a client may see it.
+            // From now on the shard has another lineage. The checks of its replies tell whether a client may see it.
             before = past.zxid.0;
             server.applied[shard] = before;
         }
@@ -54,11 +54,11 @@ impl<M: Machine> Cluster<M> {
                 entry.changes.is_empty() && matches!(kind, Some(AnswerKind::Hangup | AnswerKind::Behind))
             };
             if through > before || !entries.iter().all(only_closes) {
-                let expired = self.history.on_claim(&format!("member {member}"), through)?;
+                let expired = self.ledger.on_claim(&format!("member {member}"), through)?;
                 self.ended(expired)?;
             }
             if self.plan.is_standalone() {
-                self.standalone_expiry.count(self.history.commits.model.sessions_at(i64::MAX), self.now);
+                self.standalone_expiry.count(self.ledger.commits.model.sessions_at(i64::MAX), self.now);
             }
         }
         self.shard_turn_from(member, before, shard, |machine, now, out| machine.on_mail(mail, now, out))
@@ -149,7 +149,7 @@ impl<M: Machine> Cluster<M> {
                 self.note(|| format!("link {id} is closed by member {member}"));
                 let link = &self.connections[&id].link;
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(id));
-                let opened_ms = self.history.commits.model.session(link.checker.session).unwrap_or(i32::MAX);
+                let opened_ms = self.ledger.commits.model.session(link.checker.session).unwrap_or(i32::MAX);
                 let may_stay = self.plan.outlasts_a_new_epoch(link.checker.timeout_ms.min(opened_ms));
                 self.liveness.moving.extend(link.client.filter(|_| self.liveness.busy && is_used && !may_stay));
                 let is_moving = link.client.is_some_and(|client| self.liveness.moving.contains(&client));
@@ -175,7 +175,7 @@ impl<M: Machine> Cluster<M> {
             members,
             clients,
             connections,
-            history,
+            ledger,
             shown,
             expiries,
             plan,
@@ -187,17 +187,17 @@ impl<M: Machine> Cluster<M> {
         } = self;
         let Some(server) = &mut members[member].server else { return Ok(()) };
         let mut context = ServerContext {
-            model: &history.commits.model,
-            ledger: &history.commits.ledger,
-            durable: history.shown_most(),
+            model: &ledger.commits.model,
+            ledger: &ledger.commits.ledger,
+            durable: ledger.shown_most(),
             applied: (before, server.applied[shard]),
-            granted_through: history.committed(),
+            granted_through: ledger.committed(),
             shown,
             shown_here: &mut server.shown,
             min_timeout_ms: plan.tick_ms * 2,
             max_timeout_ms: plan.tick_ms * 20,
             local_at: plan.local_sessions.then_some(i64::from(plan.session_byte(member))),
-            upgrading: &history.commits.upgrading,
+            upgrading: &ledger.commits.upgrading,
         };
         let dirty: BTreeSet<_> = out.dirty.iter().map(|conn| (conn.slot, conn.generation)).collect();
         let of_shard = |connection: &Connection| {

@@ -113,7 +113,7 @@ impl<M: Machine> Cluster<M> {
         let (Some(mut link), Some(connection)) = (self.shared.links.remove(&id), self.connections.get_mut(&id)) else {
             return Ok(());
         };
-        let (bytes, commits) = (&mut connection.link.collected, &mut self.history.commits);
+        let (bytes, commits) = (&mut connection.link.collected, &mut self.ledger.commits);
         while let Some((word, rest)) = bytes.split_first_chunk()
             && let Some(payload) = rest.get(..u32::from_be_bytes(*word) as usize)
         {

@@ -1,4 +1,4 @@
-//! Targeted faults. They hit while a member takes over a history, or has just become the leader. These moments last a
+//! Targeted faults. They hit while a member takes over a lineage, or has just become the leader. These moments last a
 //! few milliseconds, so random faults hardly ever hit them.
 //!
 //! From such a moment on, the member carries out a random number of effects. Then its power is cut, its links to leader
@@ -34,7 +34,7 @@ impl<M: Machine> Cluster<M> {
     /// The member has reached such a moment. Plans a fault for it, or none.
     pub(super) fn target_fault(&mut self, member: usize) {
         let is_taken = self.liveness.is_on() || self.members[member].faults.targeted.is_some();
-        // Few members lose their history, so each one's healing is disturbed.
+        // Few members lose their lineage, so each one's healing is disturbed.
         let is_healed = self.members[member].lost;
         if !is_taken && (is_healed || self.plan.targeted_faults && self.rng.chance(300)) {
             let kind = *self.rng.pick(&[FaultKind::Power, FaultKind::Links, FaultKind::Links, FaultKind::Disk]);

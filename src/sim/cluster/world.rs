@@ -12,9 +12,9 @@ use super::Summary;
 use super::ended_sessions::AwaitedEnd;
 use super::expiry::ExpiryChecker;
 use super::hiccups::Series;
-use super::history::History;
 use super::hostile_peer::HostilePeer;
 use super::leases::{Belief, Expiries};
+use super::ledger::Ledger;
 use super::liveness::Liveness;
 use super::machine::Machine;
 use super::member::Member;
@@ -183,7 +183,7 @@ pub struct Cluster<M: Machine> {
     pub(super) hostile_peer: HostilePeer,
     pub(super) hostile_rng: Rng,
     pub(super) shared: SharedSession,
-    pub(super) history: History,
+    pub(super) ledger: Ledger,
     pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) next_link: u64,
     pub(super) clients: Vec<Client>,
@@ -233,11 +233,11 @@ impl<M: Machine> Cluster<M> {
             commits.model.show_members(&view.to_text(), view.version);
             commits.model.numbers_list = plan.reconfigs && !plan.is_numbered;
         }
-        let mut history = History::new(commits, plan.quorum_rule());
-        history.has_leaders = M::SPEAKS_ZAB && !plan.is_standalone();
+        let mut ledger = Ledger::new(commits, plan.quorum_rule());
+        ledger.has_leaders = M::SPEAKS_ZAB && !plan.is_standalone();
         Cluster {
             options,
-            history,
+            ledger,
             plan,
             rng,
             net_rng,
@@ -284,9 +284,9 @@ impl<M: Machine> Cluster<M> {
             let text = what.downcast_ref::<String>().map(String::as_str).or(what.downcast_ref::<&str>().copied());
             Err(format!("a machine panics: {}", text.unwrap_or("without a word")))
         });
-        self.summary.transactions = self.history.commits.model.step_count() as u64;
-        self.summary.epochs = self.history.reigns.values().filter(|reign| reign.established).count() as u64;
-        self.summary.reconfigs = self.history.lists_in(self.history.committed()).count() as u64 - 1;
+        self.summary.transactions = self.ledger.commits.model.step_count() as u64;
+        self.summary.epochs = self.ledger.reigns.values().filter(|reign| reign.established).count() as u64;
+        self.summary.reconfigs = self.ledger.lists_in(self.ledger.committed()).count() as u64 - 1;
         match outcome {
             Ok(()) => Ok(self.summary),
             Err(what) => Err(Violation {
@@ -324,16 +324,16 @@ impl<M: Machine> Cluster<M> {
             return self.check_writer_notes();
         }
         self.schedule_in(200_000, WorldEvent::Chaos);
-        if self.plan.hostile_peers && M::SPEAKS_ZAB && self.history.has_leaders {
+        if self.plan.hostile_peers && M::SPEAKS_ZAB && self.ledger.has_leaders {
             self.schedule_in(0, WorldEvent::HostilePeer);
         }
-        if self.history.has_leaders && (self.plan.reconfigs || self.plan.hand_overs) {
+        if self.ledger.has_leaders && (self.plan.reconfigs || self.plan.hand_overs) {
             self.schedule_in(300_000, WorldEvent::Operator);
         }
         let end = self.now + self.plan.duration_ms * 1000;
         if self.has_restores() {
             self.run_with_restores(end)?;
-        } else if self.history.has_leaders && self.options.sabotage.is_none() {
+        } else if self.ledger.has_leaders && self.options.sabotage.is_none() {
             let mut rng = Rng::new(!self.options.seed);
             self.run_until(rng.between(self.now, end))?;
             self.test_recovery(&mut rng)?;

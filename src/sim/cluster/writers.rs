@@ -40,7 +40,7 @@ impl WriterFiles {
 }
 
 impl<M: Machine> Cluster<M> {
-    /// History is on in half of the runs. There a few members have it off, and as leaders they send no notes.
+    /// Ledger is on in half of the runs. There a few members have it off, and as leaders they send no notes.
     pub(super) fn begin_writer_notes(&mut self, member: usize) {
         let (seed, sabotage) = (self.options.seed, self.options.sabotage);
         let is_on = sabotage.map_or(seed % 2 == 1, |it| it == Sabotage::HidesLostNotes);
@@ -67,7 +67,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Asks each member's notes about every committed write.
     pub(super) fn check_writer_notes(&mut self) -> Result<(), String> {
-        let commits = &self.history.commits;
+        let commits = &self.ledger.commits;
         for this in self.members.iter_mut().filter(|it| !it.writer_files.files.is_empty()) {
             let replica = this.server.as_mut().and_then(|server| server.machine.replica());
             let newest = replica.map(|replica| replica.newest_writer_notes());

@@ -35,7 +35,7 @@ pub(super) struct BatchHeader {
     /// The journal's identity, so that files of two data directories never mix.
     pub journal: U64,
     pub segment: U64,
-    /// How long the segment's file was made, so that a shortened one is not taken for a short history.
+    /// How long the segment's file was made, so that a shortened one is not taken for a short lineage.
     pub segment_bytes: U64,
     pub batch: U64,
     /// In a marker: the same as `last_zxid`.

@@ -5,8 +5,8 @@
 //! no header of its own. [`Walk`] reads records again while the journal is in use. A closed segment is packed
 //! (`packing.rs`); readers get it back as it was (`packed.rs`).
 //!
-//! A member of an ensemble may have to take over another history. It starts in fresh segments
-//! ([`Journal::restart`]), and a snapshot that names the first of them as its floor decides which history counts.
+//! A member of an ensemble may have to take over another lineage. It starts in fresh segments
+//! ([`Journal::restart`]), and a snapshot that names the first of them as its floor decides which lineage counts.
 //!
 //! Does not know: what a transaction means, or how bytes reach a disk. The driver carries out [`DiskEffect`]s.
 
@@ -123,7 +123,7 @@ pub enum DiskEffect {
     /// deletion not answered, and not fatal if it fails.
     SetAsideSegment(SegmentId),
     SetAsideSnapshot(Zxid),
-    /// Keep the snapshots and the segments `below` this one under second names: another history is about to replace
+    /// Keep the snapshots and the segments `below` this one under second names: another lineage is about to replace
     /// them. Not answered, and not fatal if it fails.
     SetAsideHistory {
         below: SegmentId,

@@ -1,4 +1,4 @@
-//! A packed segment gives back what was written, or is damage. Never is it a shorter history.
+//! A packed segment gives back what was written, or is damage. Never is it a shorter lineage.
 
 use std::collections::BTreeMap;
 

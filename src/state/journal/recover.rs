@@ -62,7 +62,7 @@ pub struct JournalPosition {
     pub torn: Option<(SegmentId, u64)>,
     /// Records behind the snapshot.
     pub replayed: u64,
-    /// Segments numbered below are of another history: not read, to be deleted.
+    /// Segments numbered below are of another lineage: not read, to be deleted.
     pub floor: SegmentId,
 }
 
@@ -108,7 +108,7 @@ impl Recovery {
         Recovery { snapshot, expected: None, last: None, is_first: true, demands_overlap: false, position }
     }
 
-    /// A scan of the history that `snapshot` says it belongs to: older segments than its floor are not looked at,
+    /// A scan of the lineage that `snapshot` says it belongs to: older segments than its floor are not looked at,
     /// and a journal it does not name is refused.
     pub fn of_history(snapshot: Zxid, floor: SegmentId, journal: u64, fresh_journal: u64) -> Recovery {
         let expected = (journal != 0).then_some(journal);
@@ -145,7 +145,7 @@ impl Recovery {
         mut replay: impl FnMut(Zxid, &[u8]) -> Result<(), String>,
     ) -> Result<(), Damage> {
         if id < self.position.floor {
-            // The file belongs to another history.
+            // The file belongs to another lineage.
             self.position.superfluous.push(id);
             return Ok(());
         }

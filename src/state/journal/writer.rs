@@ -25,10 +25,10 @@ const SEAL_AFTER_MS: u64 = 50;
 /// The journal of one replica. Lives on: the replication core.
 #[derive(Debug)]
 pub struct Journal {
-    pub(super) history: JournalHistory,
-    /// The earlier histories, oldest first, from a restart until its snapshot is published. Nothing is written
+    pub(super) lineage: Lineage,
+    /// The earlier lineages, oldest first, from a restart until its snapshot is published. Nothing is written
     /// meanwhile.
-    pub(super) before: Vec<JournalHistory>,
+    pub(super) before: Vec<Lineage>,
     /// The length of new segments, in bytes; the current one may differ.
     segment_bytes: u64,
     batch_bytes_max: usize,
@@ -51,9 +51,9 @@ pub struct Journal {
     pub(super) stats: JournalStats,
 }
 
-/// One history in the journal: its end, and its files.
+/// One lineage in the journal: its end, and its files.
 #[derive(Debug)]
-pub(super) struct JournalHistory {
+pub(super) struct Lineage {
     /// The journal's identity, which every batch names.
     pub identity: u64,
     pub last_batch: BatchId,
@@ -110,7 +110,7 @@ impl Journal {
             bytes: position.segment_bytes / BLOCK * BLOCK,
         });
         Journal {
-            history: JournalHistory {
+            lineage: Lineage {
                 identity: position.journal,
                 last_batch: position.last_batch,
                 last_crc: position.last_crc,
@@ -143,13 +143,13 @@ impl Journal {
 
     /// Queues one record: `encode` puts its payload behind what is already in the buffer.
     pub fn append(&mut self, zxid: Zxid, encode: impl FnOnce(&mut Vec<u8>)) {
-        assert!(zxid > self.history.last_appended, "{zxid} appended after {}", self.history.last_appended);
+        assert!(zxid > self.lineage.last_appended, "{zxid} appended after {}", self.lineage.last_appended);
         if self.queue.is_empty() {
             // Under steady load batches are alike: take their memory at once instead of doubling up to it.
             let buffer = Vec::with_capacity(self.last_batch_bytes);
-            self.queue.push_back(OpenBatch::new(buffer, self.history.last_appended));
+            self.queue.push_back(OpenBatch::new(buffer, self.lineage.last_appended));
         }
-        self.history.last_appended = zxid;
+        self.lineage.last_appended = zxid;
         self.stats.queued_records += 1;
         let open = self.queue.back_mut().expect("pushed above");
         if let Some(next) = open.push(zxid, self.batch_bytes_max, encode) {
@@ -166,7 +166,7 @@ impl Journal {
             waits_for_segment = !self.write_next(effects);
         }
         self.supply.is_awaited = waits_for_segment;
-        let half_full = self.history.current.as_ref().is_none_or(|current| current.offset >= current.bytes / 2);
+        let half_full = self.lineage.current.as_ref().is_none_or(|current| current.offset >= current.bytes / 2);
         if (half_full && self.ready.is_none() || waits_for_segment)
             && self.preparing.is_none()
             && !self.supply.is_paused
@@ -195,34 +195,34 @@ impl Journal {
         // The last block is kept for a marker, so that one can always be written to the segment recovery ends in.
         let reserve = if is_marker { 0 } else { BLOCK };
         let fits = |current: &CurrentSegment| current.offset + length + reserve <= current.bytes;
-        if !self.history.current.as_ref().is_some_and(fits) {
+        if !self.lineage.current.as_ref().is_some_and(fits) {
             let Some(id) = self.ready.take_if(|_| length + BLOCK <= self.prepared_bytes) else { return false };
-            self.history.current = Some(CurrentSegment { id, offset: 0, bytes: self.prepared_bytes });
-            self.history.segments.push_back(SegmentSpan { id, last_zxid: self.history.last_durable });
+            self.lineage.current = Some(CurrentSegment { id, offset: 0, bytes: self.prepared_bytes });
+            self.lineage.segments.push_back(SegmentSpan { id, last_zxid: self.lineage.last_durable });
         }
         let pending = self
             .queue
             .pop_front()
-            .unwrap_or_else(|| OpenBatch::new(Vec::with_capacity(limits::BLOCK_BYTES), self.history.last_appended));
-        let current = self.history.current.as_mut().expect("found or made above");
-        let id = BatchId(self.history.last_batch.0 + 1);
+            .unwrap_or_else(|| OpenBatch::new(Vec::with_capacity(limits::BLOCK_BYTES), self.lineage.last_appended));
+        let current = self.lineage.current.as_mut().expect("found or made above");
+        let id = BatchId(self.lineage.last_batch.0 + 1);
         let sealed = pending.seal(&BatchPlace {
-            journal: self.history.identity,
+            journal: self.lineage.identity,
             segment: current.id,
             segment_bytes: current.bytes,
             batch: id,
-            previous_crc: self.history.last_crc,
+            previous_crc: self.lineage.last_crc,
         });
         let (segment, offset) = (current.id, current.offset);
         current.offset += sealed.bytes.len() as u64;
         assert!(current.offset <= current.bytes, "{id:?} does not fit its segment");
-        self.history.last_batch = id;
-        self.history.last_crc = sealed.header_crc;
+        self.lineage.last_batch = id;
+        self.lineage.last_crc = sealed.header_crc;
         self.last_batch_bytes = sealed.bytes.len().min(limits::BATCH_BYTES_MAX);
         self.in_flight = Some((id, sealed.through));
-        self.history.is_sealed = is_marker;
+        self.lineage.is_sealed = is_marker;
         self.seal_wanted = false;
-        self.history.segments.back_mut().expect("there is a current one").last_zxid = sealed.through;
+        self.lineage.segments.back_mut().expect("there is a current one").last_zxid = sealed.through;
         self.count_write(&sealed.bytes, sealed.record_count);
         effects.push(DiskEffect::WriteBatch(Batch {
             id,
@@ -253,23 +253,23 @@ impl Journal {
     pub fn landed(&mut self, batch: BatchId) -> Durable {
         let (id, through) = self.in_flight.take().expect("a batch landed that was not in flight");
         assert_eq!(id, batch, "another batch landed than the one in flight");
-        self.history.last_durable = through;
-        self.history.landed_in = self.history.current.as_ref().map(|current| current.id);
+        self.lineage.last_durable = through;
+        self.lineage.landed_in = self.lineage.current.as_ref().map(|current| current.id);
         Durable { through }
     }
 
     /// Proof of everything that is on disk. `None` before the first batch of this start has landed, and while a new
-    /// history waits for [`Journal::publish`].
+    /// lineage waits for [`Journal::publish`].
     pub fn durable(&self) -> Option<Durable> {
         // Where nothing was ever logged, nothing needs to be on disk.
-        let is_proven = self.history.landed_in.is_some() || self.history.last_durable == Zxid::ZERO;
-        (is_proven && !self.is_held()).then_some(Durable { through: self.history.last_durable })
+        let is_proven = self.lineage.landed_in.is_some() || self.lineage.last_durable == Zxid::ZERO;
+        (is_proven && !self.is_held()).then_some(Durable { through: self.lineage.last_durable })
     }
 
-    /// Where the last batch of this start and this history lies, and its last zxid.
+    /// Where the last batch of this start and this lineage lies, and its last zxid.
     #[doc(hidden)]
     pub fn landed_in(&self) -> Option<(SegmentId, Zxid)> {
-        Some((self.history.landed_in?, self.history.last_durable))
+        Some((self.lineage.landed_in?, self.lineage.last_durable))
     }
 
     /// The segment asked for with `PrepareSegment` is there.
@@ -282,14 +282,14 @@ impl Journal {
     /// so that damage to an acknowledged batch can be told from a torn one (see `recover.rs`).
     pub fn seal_when_idle(&mut self, now: Instant, effects: &mut Vec<DiskEffect>) {
         match self.idle {
-            Some((since, zxid)) if zxid == self.history.last_appended => {
+            Some((since, zxid)) if zxid == self.lineage.last_appended => {
                 let is_quiet = self.in_flight.is_none() && self.queue.is_empty();
-                if is_quiet && !self.history.is_sealed && now.millis_since(since) >= SEAL_AFTER_MS {
+                if is_quiet && !self.lineage.is_sealed && now.millis_since(since) >= SEAL_AFTER_MS {
                     self.seal_wanted = true;
                     self.next_batch(effects);
                 }
             }
-            _ => self.idle = Some((now, self.history.last_appended)),
+            _ => self.idle = Some((now, self.lineage.last_appended)),
         }
     }
 
@@ -298,8 +298,8 @@ impl Journal {
     /// `zxid`. Deleted files may come back after a power cut. That segment then proves that nothing is missing behind
     /// the snapshot, even where an epoch ended there.
     pub fn retire_before(&mut self, zxid: Zxid, effects: &mut Vec<DiskEffect>) {
-        while self.history.segments.len() > 1 && self.history.segments[0].last_zxid < zxid {
-            let retired = self.history.segments.pop_front().expect("there are two").id;
+        while self.lineage.segments.len() > 1 && self.lineage.segments[0].last_zxid < zxid {
+            let retired = self.lineage.segments.pop_front().expect("there are two").id;
             effects.extend(self.recyclable.replace(retired).map(DiskEffect::DeleteSegment));
         }
     }
@@ -318,26 +318,26 @@ impl Journal {
 
     /// Everything up to here is on disk.
     pub fn last_durable(&self) -> Zxid {
-        self.history.last_durable
+        self.lineage.last_durable
     }
 
     /// Everything up to here was appended.
     pub fn last_appended(&self) -> Zxid {
-        self.history.last_appended
+        self.lineage.last_appended
     }
 
     /// The files that hold the journal, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentSpan> {
-        self.history.segments.iter()
+        self.lineage.segments.iter()
     }
 
     /// The files from the one that `zxid` stands in, if it does in any, to the current one.
     pub fn segments_from(&self, zxid: Zxid) -> Vec<SegmentId> {
-        self.history.segments.iter().skip_while(|segment| segment.last_zxid < zxid).map(|segment| segment.id).collect()
+        self.lineage.segments.iter().skip_while(|segment| segment.last_zxid < zxid).map(|segment| segment.id).collect()
     }
 
     pub fn stats(&self) -> JournalStats {
-        JournalStats { in_flight: self.in_flight.is_some(), segments: self.history.segments.len(), ..self.stats }
+        JournalStats { in_flight: self.in_flight.is_some(), segments: self.lineage.segments.len(), ..self.stats }
     }
 }
 
@@ -389,7 +389,7 @@ impl Journal {
             return false;
         }
         self.queue.clear();
-        (self.history.last_appended, self.stats.queued_records) = (self.history.last_durable, 0);
+        (self.lineage.last_appended, self.stats.queued_records) = (self.lineage.last_durable, 0);
         self.supply.is_awaited = false;
         true
     }
@@ -403,7 +403,7 @@ impl Journal {
     /// Whether a snapshot of `new` would free a segment that the one of `old` needs.
     #[doc(hidden)]
     pub fn has_segment_between(&self, old: Zxid, new: Zxid) -> bool {
-        let closed = self.history.segments.iter().rev().skip(1);
+        let closed = self.lineage.segments.iter().rev().skip(1);
         closed.map(|segment| segment.last_zxid).take_while(|last| *last >= old).any(|last| last < new)
     }
 }

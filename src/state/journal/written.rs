@@ -15,7 +15,7 @@ pub struct Written {
 const ZXID_AT: usize = 12;
 
 impl Written {
-    /// An empty journal behind a history that ends at `start`.
+    /// An empty journal behind a lineage that ends at `start`.
     pub fn behind(start: Zxid, segment_bytes: u64) -> Written {
         Written::with_identity(7, start, segment_bytes)
     }

@@ -100,7 +100,7 @@ pub enum ToShard {
     Opened { conn: ConnId, timeout_ms: i32 },
     /// Whether every voter could order Keeper's writes, so that they may be announced.
     KeeperWrites(bool),
-    /// The history has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this
+    /// The lineage has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this
     /// time.
     Reset(Box<Past>),
     /// Asks for the shard's part of a survey (`ToReplica::Surveyed`). `reset` kinds clear the counters they name.

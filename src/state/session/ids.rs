@@ -146,7 +146,7 @@ impl SessionIds {
         id.server() == self.server && (self.first..self.next).contains(&count_of(id))
     }
 
-    /// Notes all ids in a history that was read.
+    /// Notes all ids in a lineage that was read.
     pub fn note_all(&mut self, seen: &HighestIds) {
         self.note(seen.of(self.server));
     }
@@ -195,10 +195,10 @@ mod tests {
     #[test]
     fn an_id_seen_is_never_given_again_even_if_the_clock_went_back() {
         let seen = SessionId(0x01ff_0000_0000_0007);
-        let mut history = HighestIds::default();
+        let mut highest = HighestIds::default();
         // Whatever others have given, and in whatever order they were seen.
-        [0x01ff_0000_0000_0003, seen.0, 0x0200_0000_0000_0000].into_iter().for_each(|id| history.note(SessionId(id)));
-        let mut ids = SessionIds::new(5, 1, &history);
+        [0x01ff_0000_0000_0003, seen.0, 0x0200_0000_0000_0000].into_iter().for_each(|id| highest.note(SessionId(id)));
+        let mut ids = SessionIds::new(5, 1, &highest);
         assert_eq!(ids.last(), seen);
         assert_eq!(ids.next(), SessionId(0x01ff_0000_0000_0008));
         assert_eq!(ids.last(), SessionId(0x01ff_0000_0000_0008));
@@ -241,9 +241,9 @@ mod tests {
     #[test]
     fn a_scattered_id_hides_no_counted_one_and_leads_no_count_astray() {
         let (scattered, counted) = (scattering_run(1, 1).next(), new(5, 1).next());
-        let mut history = HighestIds::default();
-        [counted, scattered].into_iter().for_each(|id| history.note(id));
-        let mut ids = SessionIds::new(0, 1, &history);
+        let mut highest = HighestIds::default();
+        [counted, scattered].into_iter().for_each(|id| highest.note(id));
+        let mut ids = SessionIds::new(0, 1, &highest);
         ids.note(scattered);
         assert_eq!(ids.next(), SessionId(counted.0 + 1));
     }
@@ -264,9 +264,9 @@ mod tests {
 
     #[test]
     fn a_count_that_is_used_up_does_not_begin_again() {
-        let mut history = HighestIds::default();
-        history.note(SessionId(0x01ff_ffff_ffff_ffff));
-        let [one, other] = [5, 6].map(|wall_ms| SessionIds::new(wall_ms, 1, &history).next());
+        let mut highest = HighestIds::default();
+        highest.note(SessionId(0x01ff_ffff_ffff_ffff));
+        let [one, other] = [5, 6].map(|wall_ms| SessionIds::new(wall_ms, 1, &highest).next());
         assert!(one != other && !is_counted(one) && one.server() == 1);
     }
 }

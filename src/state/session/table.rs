@@ -388,7 +388,7 @@ mod tests {
     }
 
     /// A learner told of a client with a longer timeout than its transaction's before a quorum had the leader's
-    /// history.
+    /// lineage.
     #[test]
     fn a_leader_that_begins_takes_nothing_from_a_session() {
         let mut table = SessionTable::new(100);

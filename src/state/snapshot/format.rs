@@ -25,11 +25,11 @@ pub(super) struct FileHeader {
     pub max_session: I64,
     pub session_count: U64,
     pub acl_count: U64,
-    /// Journal segments with lower numbers belong to another history.
+    /// Journal segments with lower numbers belong to another lineage.
     pub floor: U64,
     /// The journal that continues this snapshot; 0 if any may.
     pub journal: U64,
-    /// The epoch of the leader whose history this is; 0 if it is not known.
+    /// The epoch of the leader whose lineage this is; 0 if it is not known.
     pub epoch: U32,
     /// The checksum of all fields before it.
     pub crc: U32,

@@ -275,7 +275,7 @@ impl FileHeader {
     }
 }
 
-/// Reads only the header of a snapshot. It tells which history the snapshot belongs to.
+/// Reads only the header of a snapshot. It tells which lineage the snapshot belongs to.
 ///
 /// Errors: [`SnapshotError`]. The rest of the file is not checked.
 pub fn read_head(source: impl Read) -> Result<SnapshotHead, SnapshotError> {

@@ -21,13 +21,13 @@ pub struct SnapshotHead {
     /// The highest session id that the server has given, so that it gives none twice after a restart; `SessionId::NONE`
     /// if it is not known.
     pub max_session: SessionId,
-    /// Journal segments with lower numbers belong to another history than this state, and so do snapshots with a lower
-    /// floor. 0 until a history is replaced for the first time.
+    /// Journal segments with lower numbers belong to another lineage than this state, and so do snapshots with a lower
+    /// floor. 0 until a lineage is replaced for the first time.
     pub floor: SegmentId,
     /// The journal that continues this snapshot
     /// ([`JournalPosition::journal`](crate::journal::JournalPosition::journal)); 0 if any may.
     pub journal: u64,
-    /// The state includes the whole initial history of this epoch. So when the snapshot gets its final name, this
+    /// The state includes the whole initial lineage of this epoch. So when the snapshot gets its final name, this
     /// becomes the current epoch, too. 0 if no epoch is known: on a standalone server, or after an import.
     pub epoch: i64,
 }

@@ -410,7 +410,7 @@ impl Tree {
             if node.znode().czxid() > at || is_built_in(&node) {
                 continue;
             }
-            if !earlier.get(node.path()).is_some_and(|old| has_same_history(&node, &old, at)) {
+            if !earlier.get(node.path()).is_some_and(|old| has_same_versions(&node, &old, at)) {
                 return false;
             }
             survivors += 1;
@@ -430,7 +430,7 @@ fn is_built_in(node: &Node<'_>) -> bool {
     node.path().strip_prefix(path::ZOOKEEPER).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn has_same_history(node: &Node<'_>, old: &Node<'_>, at: Zxid) -> bool {
+fn has_same_versions(node: &Node<'_>, old: &Node<'_>, at: Zxid) -> bool {
     let (now, then) = (node.znode(), old.znode());
     (now.czxid(), now.ctime()) == (then.czxid(), then.ctime())
         && (now.mzxid() > at || (now.mzxid(), now.mtime()) == (then.mzxid(), then.mtime()))

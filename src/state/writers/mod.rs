@@ -60,7 +60,7 @@ pub enum Record<'a> {
     Begin(Zxid),
     /// The run's notes so far are complete up to this transaction.
     Through(Zxid),
-    /// The history goes on from here, and may use higher zxids anew. Earlier runs end here at the latest.
+    /// The lineage goes on from here, and may use higher zxids anew. Earlier runs end here at the latest.
     Cut(Zxid),
     /// `writer` comes from [`describe`].
     Note { session: SessionId, from: Zxid, writer: &'a [u8] },

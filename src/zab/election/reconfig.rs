@@ -3,7 +3,7 @@
 //! Every notification carries the sender's active view, and a LOOKING server adopts a newer one. A quorum of the active
 //! view elects. Whether a quorum of the next view agrees shows later, in the leader's discovery phase.
 //!
-//! A server that votes only in the next view is a *joiner*. Joiners may have a longer history than every old voter.
+//! A server that votes only in the next view is a *joiner*. Joiners may have a longer lineage than every old voter.
 //! Then they cannot follow the elected server, and it cannot lead without them; Apache is stuck there for ever. Here
 //! such a joiner becomes a candidate in the next election. It announces that by sending its own `server.N` line as a
 //! comment in its view, because the old voters may not know it. The line has the quorum ports at which the joiner
@@ -39,7 +39,7 @@ const CANDIDATES_MAX: usize = 256;
 pub struct OwnState {
     /// Epoch and last zxid on this server's disk.
     pub last: (Epoch, Zxid),
-    /// A server with a shorter history was elected, and no epoch has begun since.
+    /// A server with a shorter lineage was elected, and no epoch has begun since.
     pub is_ahead_of_elected: bool,
     /// Our view with the hosts from another voter's view, where ours has wildcard addresses.
     names: Option<View>,

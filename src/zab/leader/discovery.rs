@@ -1,5 +1,5 @@
 //! Discovery and synchronization (Zab phases 1 and 2): choosing the epoch, collecting promises, and bringing a quorum
-//! to the leader's history.
+//! to the leader's lineage.
 
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
@@ -172,7 +172,7 @@ impl Leader {
             {
                 let ahead = learner.votes.then_some(learner.server);
                 self.on_learner_ahead(ahead, out);
-                return Err(LearnerFault::HistoryAhead);
+                return Err(LearnerFault::LineageAhead);
             }
             if packet.zxid != Zxid::NONE && learner.votes {
                 let server = learner.server;
@@ -187,7 +187,7 @@ impl Leader {
         Ok(())
     }
 
-    /// A learner has a newer history, so this leader was elected by mistake: it restarted before its followers had
+    /// A learner has a newer lineage, so this leader was elected by mistake: it restarted before its followers had
     /// noticed. `ahead` is that learner, if it votes. When the other voters are no quorum, a new election is quicker
     /// than waiting for initLimit.
     fn on_learner_ahead(&mut self, ahead: Option<ServerId>, out: &mut Vec<LeaderEffect>) {
@@ -204,7 +204,7 @@ impl Leader {
         }
     }
 
-    /// Our own currentEpoch is durable: the epoch starts with our history, and the learners can be synchronized.
+    /// Our own currentEpoch is durable: the epoch starts with our lineage, and the learners can be synchronized.
     pub fn on_adopted(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         if self.stage != LeaderStage::Adopting {
             return;

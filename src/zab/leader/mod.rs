@@ -43,7 +43,7 @@ pub enum LeaderEffect {
     Promise { epoch: i64 },
     /// Make `currentEpoch` durable, then [`Leader::on_adopted`].
     Adopt { epoch: i64 },
-    /// A quorum has our history: serve clients.
+    /// A quorum has our lineage: serve clients.
     Established { epoch: i64 },
     /// This proposal has a quorum. There is one effect for each, oldest first.
     Commit { zxid: Zxid, record: Bytes },
@@ -104,7 +104,7 @@ impl fmt::Display for Abdication {
             Self::DisloyalVoter(voter) => {
                 write!(f, "server {voter}, which had voted for this one, looks for a leader again")
             }
-            Self::VotersAhead => write!(f, "the voters it needs have a newer history"),
+            Self::VotersAhead => write!(f, "the voters it needs have newer data"),
             Self::OwnDiskStalled { sync_ms } => {
                 write!(f, "this server's own disk took nothing for syncLimit ({sync_ms} ms)")
             }
@@ -163,7 +163,7 @@ pub struct Elected {
     pub announced: Option<i64>,
     /// `currentEpoch` on its disk.
     pub current: i64,
-    /// The end of its history, all of which is on its disk.
+    /// The end of its lineage, all of which is on its disk.
     pub last: Durable,
     /// An oracle is configured, for the case that the other of two voters is gone (`oraclePath`).
     pub has_oracle: bool,
@@ -201,7 +201,7 @@ pub struct Leader {
     learners: Learners,
     /// Voters whose FOLLOWERINFO counts for the epoch, this server included.
     joined: BTreeSet<ServerId>,
-    /// Voters that have found a better leader since they voted, or have a newer history.
+    /// Voters that have found a better leader since they voted, or have a newer lineage.
     lost: BTreeSet<ServerId>,
     /// Voters whose ACKEPOCH counts, this server included.
     promised: BTreeSet<ServerId>,

@@ -25,7 +25,7 @@ pub(super) struct Oracle {
 /// What one answer of the oracle decides.
 #[derive(Clone, Copy, Debug)]
 struct OracleQuestion {
-    /// The end of our durable history when the oracle was asked.
+    /// The end of our durable lineage when the oracle was asked.
     through: Zxid,
     /// The round of pings that the question stands for. A yes confirms the syncs that wait for it or an earlier one.
     rounds: u64,

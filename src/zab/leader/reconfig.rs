@@ -67,7 +67,7 @@ impl Leader {
     }
 
     /// Whether commits wait until a quorum has activated the new view. An Apache leader that finds a reconfiguration
-    /// unfinished compares histories in the old view only. It would truncate what the new voters alone have committed,
+    /// unfinished compares lineages in the old view only. It would truncate what the new voters alone have committed,
     /// unless they know the new view and refuse it.
     pub(super) fn awaits_activation(&mut self) -> bool {
         self.activation_round = self.activation_round.filter(|round| !self.has_quorum_answered(*round, None));
@@ -96,7 +96,7 @@ impl Leader {
     }
 
     /// The leader of the next view: this server if it votes there at its old address, else the voter with the longest
-    /// history.
+    /// lineage.
     fn designate(&self) -> ServerId {
         let next = self.views.newest();
         let address = |view: &View| view.members.get(&self.me).map(|own| own.quorum_addresses());

@@ -23,7 +23,7 @@ pub(super) enum LeaderFault {
     },
     /// Another packet in place of DIFF, TRUNC or SNAP.
     NoSyncMode(PacketKind),
-    DiffWithoutHistory,
+    DiffWithoutData,
     /// PROPOSAL or INFORM before the learner has sent ACKEPOCH.
     EarlyRecord(PacketKind),
     OutOfOrder {
@@ -62,7 +62,7 @@ impl fmt::Display for LeaderFault {
                 write!(f, "the leader's epoch {epoch} is older than {least}, which this server has promised")
             }
             Self::NoSyncMode(kind) => write!(f, "the leader sent {kind:?} before DIFF, TRUNC or SNAP"),
-            Self::DiffWithoutHistory => write!(f, "the leader sent DIFF, but there is nothing here it could continue"),
+            Self::DiffWithoutData => write!(f, "the leader sent DIFF, but there is nothing here it could continue"),
             Self::EarlyRecord(kind) => write!(f, "{kind:?} before the leader said how to synchronize"),
             Self::OutOfOrder { zxid, last } => write!(f, "the leader proposed {zxid}, which does not follow {last}"),
             Self::EmptyProposal => write!(f, "a proposal without a transaction"),

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Nothing but REQUESTs of a live learner is sent before the acknowledgement of NEWLEADER. That ACK leaves only after
-//! first the synchronized history and then the epoch are on disk (ZOOKEEPER-3911, 4643, 4646, 4685).
+//! first the synchronized lineage and then the epoch are on disk (ZOOKEEPER-3911, 4643, 4646, 4685).
 //!
 //! Source: Zab (DSN 2011), phases 1 to 3; ZK: Learner, Follower, Observer (spec: quorum 6 to 10, 25 D).
 
@@ -45,7 +45,7 @@ pub enum LearnerEffect {
     Promise {
         epoch: i64,
     },
-    /// DIFF: keep the whole history. The transactions that follow continue it.
+    /// DIFF: keep the whole lineage. The transactions that follow continue it.
     Diff,
     /// TRUNC: cut everything above `to`, then call [`Learner::on_truncated`].
     Truncate {
@@ -129,7 +129,7 @@ enum LearnerStage {
     Promising,
     /// ACKEPOCH is sent; waits for DIFF, TRUNC or SNAP.
     Summarized,
-    /// Waits for the owner to truncate the history.
+    /// Waits for the owner to truncate the lineage.
     Truncating,
     /// The link carries a snapshot, not packets.
     Streaming,
@@ -155,7 +155,7 @@ pub struct Summary {
     pub current: i64,
     /// The last logged transaction; -1 without usable data.
     pub last: Zxid,
-    /// The last TRUNC could not be carried out. The learner then reports no history, to get a snapshot, unless that
+    /// The last TRUNC could not be carried out. The learner then reports no lineage, to get a snapshot, unless that
     /// would cost the leader its promise.
     pub cannot_cut: bool,
     /// The version of its view.
@@ -328,7 +328,7 @@ impl Learner {
             (LearnerStage::Registering, other) => Err(LeaderFault::NoLeaderInfo(other)),
             (LearnerStage::Summarized, PacketKind::Diff) => {
                 if self.summary.last.0 < 0 {
-                    return Err(LeaderFault::DiffWithoutHistory);
+                    return Err(LeaderFault::DiffWithoutData);
                 }
                 self.enter(LearnerStage::Syncing, now);
                 out.push(LearnerEffect::Diff);
@@ -380,7 +380,7 @@ impl Learner {
         self.on_packet(plain, now, out)
     }
 
-    /// A packet that is no part of the history.
+    /// A packet that is no part of the lineage.
     fn on_service_packet(
         &mut self,
         packet: &Packet,
@@ -456,14 +456,14 @@ impl Learner {
         self.epoch = Epoch::of(packet.zxid);
         let (accepted, current) = (Epoch(self.summary.accepted), Epoch(self.summary.current));
         // An observer's promise counts in no quorum, and the leader that got a higher one may never have led. So an
-        // observer may go below its acceptedEpoch, but never below an epoch whose history it has.
+        // observer may go below its acceptedEpoch, but never below an epoch whose lineage it has.
         let least = if self.observes { current.max(Epoch::of(self.summary.last)) } else { accepted };
         if self.epoch < least {
             return Err(LeaderFault::EpochTooOld { epoch: self.epoch, least });
         }
         if self.epoch <= accepted {
             // This epoch was promised before, perhaps to another leader. The leader does not count such an ACKEPOCH, so
-            // it is safe to hide our history in it, which gets us a snapshot.
+            // it is safe to hide our lineage in it, which gets us a snapshot.
             if self.summary.cannot_cut {
                 self.summary.last = Zxid::NONE;
             }

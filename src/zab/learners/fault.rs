@@ -24,7 +24,7 @@ pub(crate) enum LearnerFault {
 
     // Discovery and synchronization.
     EpochTooFarAhead,
-    HistoryAhead,
+    LineageAhead,
     EarlyNewLeaderAck,
 
     // Broadcast.
@@ -70,7 +70,7 @@ impl fmt::Display for LearnerFault {
                 "its acceptedEpoch is far beyond this server's, which no number of elections explains; if it is a \
                  member of this ensemble, stop it, empty its data directory and start it again"
             }
-            Self::HistoryAhead => "its history is newer than this leader's",
+            Self::LineageAhead => "its data is newer than this leader's",
             Self::EarlyNewLeaderAck => "it acknowledges NEWLEADER, which it has not been sent",
             Self::AckAhead => "it acknowledges what was never proposed",
             Self::ObserverAck => "an observer acknowledges a proposal",

@@ -1,4 +1,4 @@
-//! Checks that a learner belongs to this ensemble before it gets our history, and tells which ensemble identity each
+//! Checks that a learner belongs to this ensemble before it gets our lineage, and tells which ensemble identity each
 //! learner has.
 
 use ringkeeper_wire::base::{ServerId, Zxid};
@@ -9,10 +9,10 @@ use super::{LearnerFault, Learners, LinkStage};
 
 /// The ensemble identity that a synchronized learner reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Carries {
+pub enum LearnerIdentity {
     /// The learner is Apache, or a release without identities.
-    Never,
-    Now(Option<Identity>),
+    Unsupported,
+    Reported(Option<Identity>),
 }
 
 impl Learners {
@@ -41,11 +41,11 @@ impl Learners {
 
     /// The identity that `server` reports; `None` if it is not synchronized, or has reported nothing since.
     #[doc(hidden)]
-    pub fn reported_identity(&self, server: ServerId) -> Option<Carries> {
+    pub fn reported_identity(&self, server: ServerId) -> Option<LearnerIdentity> {
         let link = self.links.values().find(|link| link.server == server && link.stage == LinkStage::Live)?;
         match link.reports.terms {
-            Some(terms) => Some(Carries::Now(terms.identity)),
-            None => link.reports.is_foreign().then_some(Carries::Never),
+            Some(terms) => Some(LearnerIdentity::Reported(terms.identity)),
+            None => link.reports.is_foreign().then_some(LearnerIdentity::Unsupported),
         }
     }
 }

@@ -22,7 +22,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 pub(super) use fault::LearnerFault;
-pub use identity::Carries;
+pub use identity::LearnerIdentity;
 use link::Traffic;
 pub(super) use link::{LearnerLink, LinkStage};
 use ringkeeper_state::session::AwakeClock;
@@ -352,7 +352,7 @@ impl Learners {
         }
     }
 
-    /// Sends UPTODATE: the learner has our history, and so has a quorum.
+    /// Sends UPTODATE: the learner has our lineage, and so has a quorum.
     pub(super) fn send_up_to_date<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) {
         self.send(link, &Packet::bare(PacketKind::UpToDate, Zxid(-1)), out);
         if let Some(learner) = self.links.get_mut(&link) {

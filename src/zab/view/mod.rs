@@ -137,7 +137,7 @@ impl View {
 /// The views that decide: the active one, and the next one while a reconfiguration is under way.
 ///
 /// From the proposal of a new view until its commit, every decision needs a quorum in both. So the old members cannot
-/// go on without the new ones, and the new ones have the whole history before they go on alone.
+/// go on without the new ones, and the new ones have the whole lineage before they go on alone.
 ///
 /// Source: Shraer et al., "Dynamic Reconfiguration of Primary/Backup Clusters" (ATC 2012); spec: quorum 14.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -14,7 +14,7 @@ use super::waiting::ReleaseQueue;
 use crate::replica::Effects;
 use crate::replica::recovery::State;
 
-/// What the shards get when the history up to the cut is known to be committed.
+/// What the shards get when the lineage up to the cut is known to be committed.
 pub struct Cut {
     pub at: Zxid,
     entries: ReleaseQueue,

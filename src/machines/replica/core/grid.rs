@@ -1,11 +1,11 @@
-//! The grid of [`HistoryState`]: each of its states against each event, printed and compared.
+//! The grid of [`LineageState`]: each of its states against each event, printed and compared.
 //!
 //! `=` nothing changes, `!` must not be asked for, `stop` the server ends.
 
 use ringkeeper_state::journal::{DiskEffect, DiskNews};
 use ringkeeper_wire::base::assert_grid;
 
-use super::{Core, HistoryState};
+use super::{Core, LineageState};
 use crate::replica::recovery::State;
 use crate::replica::tests::{at, booted};
 use crate::replica::{Effects, Reload};
@@ -90,12 +90,12 @@ fn happen(core: &mut Core, news: &str, out: &mut Effects) {
 
 /// The state's name in the grid.
 fn name(core: &Core) -> &'static str {
-    match &core.storage.past {
-        HistoryState::Same => "Same",
-        HistoryState::Reading => "Reading",
-        HistoryState::Apart => "Apart",
-        HistoryState::Writing(_) if core.storage.snapshots.is_closing() => "Naming",
-        HistoryState::Writing(_) => "Writing",
-        HistoryState::Named(_) => "Named",
+    match &core.storage.lineage {
+        LineageState::Same => "Same",
+        LineageState::Reading => "Reading",
+        LineageState::Apart => "Apart",
+        LineageState::Writing(_) if core.storage.snapshots.is_closing() => "Naming",
+        LineageState::Writing(_) => "Writing",
+        LineageState::Named(_) => "Named",
     }
 }

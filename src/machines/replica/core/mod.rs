@@ -17,9 +17,9 @@ mod expiry_clock;
 #[cfg(test)]
 mod grid;
 mod keeper_words;
+mod lineage;
 mod multi;
 mod order;
-mod past;
 mod reaper;
 mod removals;
 mod restoring;
@@ -36,8 +36,8 @@ pub use admitted::Admitted;
 use bytes::Bytes;
 use capacity::Capacity;
 pub use capacity::TreeLimit;
+pub use lineage::{LineageState, Unreadable};
 pub use order::sync_echo;
-pub use past::{HistoryState, Unreadable};
 use reaper::Reaper;
 use removals::Removals;
 pub use restoring::Restore;
@@ -232,11 +232,11 @@ impl Core {
     /// Checks the invariants that hold between two events, in every role.
     ///
     /// ```text
-    ///   released <= committed <= proposed        durable <= logged <= proposed, while memory and disk are one history
+    ///   released <= committed <= proposed        durable <= logged <= proposed, while memory and disk are one lineage
     /// ```
     ///
     /// # Panics
-    /// If it does not hold: a server that is wrong about its own history must not go on.
+    /// If it does not hold: a server that is wrong about its own lineage must not go on.
     pub fn check(&self) {
         let (Zxids { released, committed, proposed }, journal) = (self.zxids, &self.storage.journal);
         assert!(released <= committed, "shards know {released}, committed is {committed}");
@@ -244,7 +244,7 @@ impl Core {
         let is_proposed = committed <= proposed || committed.counter() == 0;
         assert!(is_proposed, "{committed} is committed, the last proposal is {proposed}");
         assert!(journal.last_durable() <= journal.last_appended(), "more is on disk than was written");
-        assert!(journal.last_appended() <= proposed || !self.storage.past.is_same(), "more is logged than proposed");
+        assert!(journal.last_appended() <= proposed || !self.storage.lineage.is_same(), "more is logged than proposed");
         assert!(self.waiting.is_in_order(), "answers leave in the order of their zxids");
     }
 }

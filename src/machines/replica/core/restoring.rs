@@ -4,7 +4,7 @@
 //!   Over --> Waiting --all that was ordered is committed--> Writing --on disk--> (a member: Spreading) --> Over
 //! ```
 //!
-//! It goes to disk as any other history does (`past.rs`): a start finds all of the old data or all of the new. Its zxid
+//! It goes to disk as any other lineage does (`lineage.rs`): a start finds all of the old data or all of the new. Its zxid
 //! is above every one that a client has seen, here or where the backup was made.
 
 use ringkeeper_state::mail::{Changes, Service, ToShard};
@@ -51,7 +51,7 @@ impl Core {
         if matches!(self.restore, Restore::Waiting(_)) && self.storage.journal.is_idle() && !self.storage.failed {
             self.swap_for_backup(out);
             self.reset_shards(out);
-            self.storage.set_history_aside(out);
+            self.storage.set_lineage_aside(out);
             self.disk().publish(0, now, out);
         }
     }

@@ -180,7 +180,7 @@ impl Sessions {
     /// Goes on with the sessions of another state.
     pub fn adopt(&mut self, state: &State, tick_ms: u64) {
         self.table = table_of(state, tick_ms, &self.clock);
-        // Ids issued in a history that is gone may still be in clients' hands.
+        // Ids issued in a lineage that is gone may still be in clients' hands.
         self.ids.note_all(&state.highest_ids);
     }
 

@@ -59,7 +59,7 @@ pub struct SnapshotsOnDisk {
 #[derive(Clone, Copy)]
 enum ReadBack {
     Wanted,
-    /// Its name may belong to a snapshot of another history by now, so the result is ignored.
+    /// Its name may belong to a snapshot of another lineage by now, so the result is ignored.
     Outdated,
 }
 
@@ -169,7 +169,7 @@ impl Snapshots {
         self.records_since += 1;
     }
 
-    /// Returns the snapshots on disk and forgets them, because they belong to a replaced history. The caller deletes
+    /// Returns the snapshots on disk and forgets them, because they belong to a replaced lineage. The caller deletes
     /// them in time.
     pub fn forget_kept(&mut self) -> Vec<Zxid> {
         (self.records_since, self.replayed_bytes) = (0, 0);
@@ -235,7 +235,7 @@ impl Snapshots {
     }
 
     /// The oldest snapshot that must stay. The newest `retain_count` whole ones stay, or all if there are fewer. One at
-    /// or below `committed` stays, too, because the next leader may truncate the history to there.
+    /// or below `committed` stays, too, because the next leader may truncate the lineage to there.
     fn oldest_needed(&self, committed: Zxid) -> Needed {
         self.oldest_of(self.settings.retain_count, committed)
     }
@@ -279,17 +279,17 @@ impl Snapshots {
 }
 
 impl DiskHandler<'_> {
-    /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial history is logged
+    /// Begins a snapshot if enough was logged since the last. `epoch`: the newest one whose initial lineage is logged
     /// here.
     pub fn start_due_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let written = self.storage.journal.stats().bytes;
         let due = self.storage.snapshots.is_asked_for || self.storage.snapshots.is_due(written);
         // A snapshot that comes due while the last is still being written follows it, so that the replay at a start
         // stays short.
-        if !due || self.storage.snapshots.open.is_some() || self.storage.failed || !self.storage.past.is_same() {
+        if !due || self.storage.snapshots.open.is_some() || self.storage.failed || !self.storage.lineage.is_same() {
             return;
         }
-        // The empty tree of a damaged server is no history, and must not take the place of its files.
+        // The empty tree of a damaged server is no lineage, and must not take the place of its files.
         if self.storage.is_damaged() && mark("a damaged member takes no snapshot") {
             return;
         }
@@ -304,7 +304,7 @@ impl DiskHandler<'_> {
     pub fn start_first_snapshot(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         if self.storage.snapshots.kept.is_empty()
             && self.storage.snapshots.open.is_none()
-            && self.storage.past.is_same()
+            && self.storage.lineage.is_same()
         {
             self.start_snapshot(Epoch(epoch), now, out);
         }
@@ -393,7 +393,7 @@ impl DiskHandler<'_> {
         self.telemetry.on_snapshot_done(now);
         self.storage.snapshots.space.on_snapshot_written();
         if self.storage.snapshots.given_up.take().is_some() {
-            // The history is being replaced, or has just been read again. The snapshot's file exists all the same.
+            // The lineage is being replaced, or has just been read again. The snapshot's file exists all the same.
             if !self.storage.supersede(zxid) {
                 self.storage.snapshots.keep(vec![zxid]);
             }
@@ -411,9 +411,9 @@ impl DiskHandler<'_> {
             return;
         }
         self.telemetry.metrics.count(Counter::SnapshotErrorCount);
-        if self.storage.past.is_publishing() {
-            // The rename may have happened without being durable: only a boot finds out which history counts.
-            return self.on_disk_failed(&format!("the snapshot that starts a new history: {what}"), out);
+        if self.storage.lineage.is_publishing() {
+            // The rename may have happened without being durable: only a boot finds out which lineage counts.
+            return self.on_disk_failed(&format!("the snapshot that replaces the data: {what}"), out);
         }
         tracing::error!(
             code = "RK2105",
@@ -438,11 +438,11 @@ impl DiskHandler<'_> {
 impl Storage {
     /// Gives the finished snapshot its name once nothing in it can be lost any more.
     ///
-    /// Like the journal, a snapshot may hold uncommitted transactions. One that starts a history counts as durable,
+    /// Like the journal, a snapshot may hold uncommitted transactions. One that starts a lineage counts as durable,
     /// because the journal begins behind it.
     pub fn close_durable_snapshot(&mut self, out: &mut Effects) {
         if self.snapshots.is_complete()
-            && !self.history_awaits_segment()
+            && !self.lineage_awaits_segment()
             && let Some(open) = &mut self.snapshots.open
             && !open.closing
             && open.zxid <= self.journal.last_durable()
@@ -543,10 +543,10 @@ impl Storage {
     }
 
     /// Deletes the files that the newest `retain_count` whole snapshots and the history do not need, snapshots
-    /// before journal segments. Up to `committed` no leader will ever cut the history.
+    /// before journal segments. Up to `committed` no leader will ever cut the lineage.
     pub fn purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
-        if !self.past.is_same() {
-            return; // The files are the old history's. They are deleted when the new one is on disk.
+        if !self.lineage.is_same() {
+            return; // The files are the old lineage's. They are deleted when the new one is on disk.
         }
         self.snapshots.give_up_spared(now.mono);
         if self.snapshots.checking.is_some() || self.snapshots.next_purge.is_none_or(|due| now.mono < due) {

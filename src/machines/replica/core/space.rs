@@ -4,7 +4,7 @@
 //!
 //! 1. what the regular purge would delete, if it is due;
 //! 2. snapshots beyond `retain_count`: first some from the middle, then the oldest with their journal;
-//! 3. replaced histories and damaged files;
+//! 3. replaced lineages and damaged files;
 //! 4. all snapshots before the newest that is whole and committed, and then those between it and the very newest.
 //!
 //! Step 2 goes on until the room is well above the warning. Later it begins at the warning, which therefore lasts only
@@ -23,7 +23,7 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Epoch, Instant, Now, Throttle, Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
-use super::HistoryState;
+use super::LineageState;
 use super::sessions::Sessions;
 use super::snapshots::PurgeStep;
 use super::storage::{DiskHandler, Storage};
@@ -44,8 +44,8 @@ const FULL_AFTER_MS: u64 = 1_000;
 /// The time between two attempts at a snapshot.
 const RETRY_MS: u64 = 2_000;
 
-/// A new history that has found no room is tried again after so long, whatever is measured.
-const HISTORY_RETRY_MS: u64 = 60_000;
+/// A new lineage that has found no room is tried again after so long, whatever is measured.
+const LINEAGE_RETRY_MS: u64 = 60_000;
 
 /// How long a quota is assumed that only failures have shown. It may have been raised since.
 const QUOTA_MS: u64 = 600_000;
@@ -61,7 +61,7 @@ const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 /// The measures for making room that the server's role allows at this moment.
 #[derive(Clone, Copy)]
 pub struct SpacePolicy {
-    /// Up to here no leader will cut the history. `None`: no file may go.
+    /// Up to here no leader will cut the lineage. `None`: no file may go.
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
     /// The journal ends in an epoch that is not adopted yet. If it stays so, it takes a snapshot to cut that end off.
@@ -113,8 +113,8 @@ pub struct Shortage {
     snapshot: bool,
     /// An epoch, or the lists of servers.
     pub file: bool,
-    /// The snapshot that starts a new history: when, and about how large.
-    history: Option<(Instant, u64)>,
+    /// The snapshot that starts a new lineage: when, and about how large.
+    lineage: Option<(Instant, u64)>,
 }
 
 /// A limit that the file system does not tell: files find no room although it says that there is some.
@@ -165,7 +165,7 @@ impl Space {
 
     /// Whether a member would fail again if it looked for a leader now.
     pub fn prevents_role(&self) -> bool {
-        self.is_full || self.lack.history.is_some()
+        self.is_full || self.lack.lineage.is_some()
     }
 
     pub(super) fn is_ample(&self) -> bool {
@@ -272,7 +272,7 @@ impl DiskHandler<'_> {
         self.storage.journal.supply.is_paused |= space.is_outdated;
     }
 
-    /// News of the room. A member gives a new history up when its snapshot has failed; a standalone server writes it
+    /// News of the room. A member gives a new lineage up when its snapshot has failed; a standalone server writes it
     /// again.
     pub fn on_room(&mut self, news: RoomNews, now: Now) {
         let snapshot_bytes = estimate_snapshot_bytes(self.tree, self.sessions);
@@ -287,8 +287,8 @@ impl DiskHandler<'_> {
                 let space = &mut self.storage.snapshots.space;
                 space.on_failed(DATA, snapshot_bytes);
                 (space.snapshot_goes_first, space.next_snapshot) = (false, now.mono.plus_ms(RETRY_MS));
-                if self.storage.past.is_publishing() {
-                    space.lack.history = Some((now.mono, snapshot_bytes));
+                if self.storage.lineage.is_publishing() {
+                    space.lack.lineage = Some((now.mono, snapshot_bytes));
                 } else if !std::mem::replace(&mut space.lack.snapshot, true) {
                     tracing::error!(
                         code = "RK2105",
@@ -305,11 +305,11 @@ impl DiskHandler<'_> {
         }
     }
 
-    /// Gives up the snapshot of a new history whose first segment has found no room. The old history can be purged.
-    pub fn on_room_for_history(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
-        if news == RoomNews::NoneForSegment && self.storage.history_awaits_segment() {
+    /// Gives up the snapshot of a new lineage whose first segment has found no room. The old lineage can be purged.
+    pub fn on_room_for_lineage(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
+        if news == RoomNews::NoneForSegment && self.storage.lineage_awaits_segment() {
             self.give_up_snapshot(out);
-            self.storage.snapshots.space.lack.history =
+            self.storage.snapshots.space.lack.lineage =
                 Some((now.mono, estimate_snapshot_bytes(self.tree, self.sessions)));
         }
     }
@@ -321,11 +321,11 @@ impl DiskHandler<'_> {
         let space = &self.storage.snapshots.space;
         let lacks_name = self.storage.snapshots.is_complete() && !space.keeps_files;
         let is_stuck = (lacks_name || (is_unadopted && space.reserves)) && !self.storage.snapshots.is_closing();
-        if !(is_stuck && self.storage.past.is_same() && self.storage.journal.forget_queue()) {
+        if !(is_stuck && self.storage.lineage.is_same() && self.storage.journal.forget_queue()) {
             return false;
         }
         self.give_up_snapshot(out);
-        self.storage.past = HistoryState::Apart;
+        self.storage.lineage = LineageState::Apart;
         self.storage.snapshots.is_asked_for |= lacks_name;
         true
     }
@@ -338,7 +338,7 @@ impl DiskHandler<'_> {
             out,
         );
         if self.storage.has_lost_its_snapshot()
-            && self.storage.snapshots.space.lack.history.is_none()
+            && self.storage.snapshots.space.lack.lineage.is_none()
             && !self.storage.failed
         {
             self.start_snapshot(Epoch::ZERO, now, out);
@@ -353,8 +353,8 @@ impl DiskHandler<'_> {
         let Some(measured) = space.room.filter(|_| !self.storage.failed) else { return };
         let room = space.within_quotas(measured);
         space.queue_bytes_max = measured.queue_bytes_max(snapshot_bytes);
-        let history_bytes = space.lack.history.map_or(wanted_bytes, |(_, bytes)| bytes);
-        let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(history_bytes));
+        let lineage_bytes = space.lack.lineage.map_or(wanted_bytes, |(_, bytes)| bytes);
+        let mut levels = room.levels(self.settings.segment_bytes, snapshot_bytes.max(lineage_bytes));
         self.storage.journal.supply.bytes_max = Some(room.segment_bytes(self.settings.segment_bytes));
         let segment_bytes = self.storage.journal.next_segment_bytes();
         // A journal that is held back for a snapshot would wait for good, unless somebody makes room.
@@ -366,9 +366,9 @@ impl DiskHandler<'_> {
         if !has_failed {
             space.note_levels(levels, &room, now.mono);
         }
-        space.lack.history.take_if(|(since, bytes)| {
+        space.lack.lineage.take_if(|(since, bytes)| {
             let waited_ms = now.mono.millis_since(*since);
-            waited_ms >= HISTORY_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].holds(*bytes + 1))
+            waited_ms >= LINEAGE_RETRY_MS || (waited_ms >= RETRY_MS && measured.volumes[DATA].holds(*bytes + 1))
         });
 
         self.relieve(levels, room, leeway, now, out);
@@ -376,7 +376,7 @@ impl DiskHandler<'_> {
         let is_spent =
             is_fresh && is_short.contains(&true) && !self.storage.make_room(self.settings, is_short, leeway, now, out);
 
-        let may_snapshot = leeway.may_snapshot && self.storage.past.is_same() && !self.storage.is_damaged();
+        let may_snapshot = leeway.may_snapshot && self.storage.lineage.is_same() && !self.storage.is_damaged();
         let would_free = may_snapshot
             && self.storage.journal.has_segment_between(self.storage.snapshots.newest_good(), self.zxids.proposed);
         let (is_busy, is_complete) = (self.storage.snapshots.is_busy(), self.storage.snapshots.is_complete());
@@ -398,13 +398,13 @@ impl DiskHandler<'_> {
         let would_fail =
             space.lack.snapshot && may_snapshot && !is_busy && !measured.volumes[DATA].holds(snapshot_bytes);
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
-        let is_needed = match self.storage.past {
-            HistoryState::Same => would_free || leeway.is_unadopted,
-            // The snapshot of a new history comes before its first segment.
-            HistoryState::Reading | HistoryState::Apart | HistoryState::Writing(_) => {
+        let is_needed = match self.storage.lineage {
+            LineageState::Same => would_free || leeway.is_unadopted,
+            // The snapshot of a new lineage comes before its first segment.
+            LineageState::Reading | LineageState::Apart | LineageState::Writing(_) => {
                 !self.storage.journal.supply.is_awaited
             }
-            HistoryState::Named(_) => false,
+            LineageState::Named(_) => false,
         };
         // The reserve is spent on the records that a snapshot needs for its name, and on no later ones.
         space.reserves = is_needed && !lacks_records && !is_in_vain && is_down_to_reserve;
@@ -424,7 +424,7 @@ impl DiskHandler<'_> {
 
     /// What is done for volumes that are not short: ends the warning, and leaves a share of room before the next one.
     fn relieve(&mut self, levels: [Level; 2], room: Room, leeway: SpacePolicy, now: Now, out: &mut Effects) {
-        let Some(committed) = leeway.committed.filter(|_| self.storage.past.is_same() && !self.storage.is_damaged())
+        let Some(committed) = leeway.committed.filter(|_| self.storage.lineage.is_same() && !self.storage.is_damaged())
         else {
             return;
         };
@@ -465,18 +465,18 @@ impl Storage {
             || bytes_max < ROOM_FOR_ANY_QUEUE && batches > 0 && self.journal.queued_bytes() + bytes as u64 > bytes_max
     }
 
-    /// Whether the snapshot of a new history must not get its name yet. From then on no file may go until the first
+    /// Whether the snapshot of a new lineage must not get its name yet. From then on no file may go until the first
     /// batch has landed, so a segment that found no room would never find any.
-    pub(super) fn history_awaits_segment(&self) -> bool {
-        matches!(self.past, HistoryState::Writing(_))
+    pub(super) fn lineage_awaits_segment(&self) -> bool {
+        matches!(self.lineage, LineageState::Writing(_))
             && self.snapshots.is_complete()
             && !(self.snapshots.is_closing() || self.snapshots.space.is_ample() || self.journal.has_next_segment())
-            && mark("a new history waits for its first segment")
+            && mark("a new lineage waits for its first segment")
     }
 
-    /// Whether the snapshot of a new history has failed, and nothing else is done about that history yet.
+    /// Whether the snapshot of a new lineage has failed, and nothing else is done about that lineage yet.
     pub fn has_lost_its_snapshot(&self) -> bool {
-        matches!(self.past, HistoryState::Writing(_)) && !self.snapshots.is_open()
+        matches!(self.lineage, LineageState::Writing(_)) && !self.snapshots.is_open()
     }
 
     /// Takes the next of the steps that the head of this file lists. False if none is left.
@@ -488,7 +488,7 @@ impl Storage {
         now: Now,
         out: &mut Effects,
     ) -> bool {
-        let Some(committed) = leeway.committed.filter(|_| self.past.is_same() && !self.is_damaged()) else {
+        let Some(committed) = leeway.committed.filter(|_| self.lineage.is_same() && !self.is_damaged()) else {
             return false;
         };
         let before = out.disk.len();
@@ -599,7 +599,7 @@ impl Space {
     fn note_wait(&mut self, journal_waits: bool, room: &Room, now: Instant) {
         let (what, at) = match self.lack {
             Shortage { file: true, .. } => ("an epoch or the list of servers", DATA),
-            Shortage { history: Some(_), .. } => ("the snapshot of a new history", DATA),
+            Shortage { lineage: Some(_), .. } => ("the snapshot that replaces the data", DATA),
             _ if journal_waits => ("the journal", JOURNAL),
             _ => {
                 self.blocked = None;

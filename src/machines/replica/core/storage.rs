@@ -1,4 +1,4 @@
-//! The journal and the snapshots of a replica. `snapshots.rs`, `space.rs` and `past.rs` have the rest of their methods.
+//! The journal and the snapshots of a replica. `snapshots.rs`, `space.rs` and `lineage.rs` have the rest of their methods.
 
 use ringkeeper_state::journal::{BatchId, Durable, Journal, Succession};
 use ringkeeper_state::mail::metrics::Counter;
@@ -8,20 +8,20 @@ use ringkeeper_wire::base::Now;
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::telemetry::Telemetry;
-use super::{Core, HistoryState, Unreadable, Zxids};
+use super::{Core, LineageState, Unreadable, Zxids};
 use crate::replica::{Effects, Halt, Settings};
 
 /// The files of a replica, and how they relate to its memory.
 pub struct Storage {
     pub journal: Journal,
     pub snapshots: Snapshots,
-    /// How the history in memory and the one on disk relate.
-    pub past: HistoryState,
-    /// How often the history in memory was replaced. A change invalidates snapshot tickets.
-    pub histories: u64,
-    /// For the driver to take, before the disk effects of a new history.
+    /// How the lineage in memory and the one on disk relate.
+    pub lineage: LineageState,
+    /// How often the lineage in memory was replaced. A change invalidates snapshot tickets.
+    pub replacements: u64,
+    /// For the driver to take, before the disk effects of a new lineage.
     pub succession: Option<Succession>,
-    /// Files that a start could not read, until there is a history to take their place.
+    /// Files that a start could not read, until there is a lineage to take their place.
     pub(super) unreadable: Option<Unreadable>,
     /// The first batch of this start is on disk.
     pub has_landed: bool,
@@ -55,8 +55,8 @@ impl Storage {
         Storage {
             journal,
             snapshots,
-            past: HistoryState::Same,
-            histories: 0,
+            lineage: LineageState::Same,
+            replacements: 0,
             succession: None,
             unreadable,
             has_landed: false,
@@ -65,15 +65,15 @@ impl Storage {
         }
     }
 
-    /// The proof that this server may acknowledge and vote with. `None` while the history in memory is not the one on
+    /// The proof that this server may acknowledge and vote with. `None` while the lineage in memory is not the one on
     /// disk.
     pub fn durable(&self) -> Option<Durable> {
-        self.journal.durable().filter(|_| self.past.is_same())
+        self.journal.durable().filter(|_| self.lineage.is_same())
     }
 
     /// Writes a marker behind the last batch of an idle journal, but not while the driver reads the disk again.
     pub fn seal_when_idle(&mut self, now: Now, out: &mut Effects) {
-        if !self.failed && !matches!(self.past, HistoryState::Reading) {
+        if !self.failed && !matches!(self.lineage, LineageState::Reading) {
             self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }
@@ -83,9 +83,9 @@ impl DiskHandler<'_> {
     /// A batch is written and synced.
     pub fn land(&mut self, batch: BatchId, now: Now) -> Durable {
         let durable = self.storage.journal.landed(batch);
-        // After memory has switched to another history, a marker of the old one may still land.
+        // After memory has switched to another lineage, a marker of the old one may still land.
         assert!(
-            durable.through() <= self.zxids.proposed || !self.storage.past.is_same(),
+            durable.through() <= self.zxids.proposed || !self.storage.lineage.is_same(),
             "only proposals are ever written"
         );
         self.storage.has_landed = true;
@@ -109,7 +109,7 @@ impl DiskHandler<'_> {
     pub fn write_next(&mut self, now: Now, out: &mut Effects) {
         if !self.storage.failed
             && self.storage.files_before_next_batch == 0
-            && !matches!(self.storage.past, HistoryState::Reading)
+            && !matches!(self.storage.lineage, LineageState::Reading)
         {
             let before = out.disk.len();
             self.storage.journal.next_batch(&mut out.disk);

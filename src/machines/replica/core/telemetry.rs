@@ -142,7 +142,7 @@ impl Telemetry {
         }
     }
 
-    /// Forgets the digests: their zxids belong to another history.
+    /// Forgets the digests: their zxids belong to another lineage.
     pub fn forget_digests(&mut self) {
         self.digests.clear();
     }

@@ -414,7 +414,7 @@ impl Steps {
 #[cfg(test)]
 mod test_access {
     use ringkeeper_wire::base::Origin;
-    use ringkeeper_zab::History;
+    use ringkeeper_zab::CommittedLog;
 
     use super::*;
     use crate::replica::EnsembleSettings;
@@ -445,8 +445,8 @@ mod test_access {
             &self.clients
         }
 
-        pub fn history(&self) -> &History {
-            self.learner_sync.history()
+        pub fn committed_log(&self) -> &CommittedLog {
+            self.learner_sync.committed_log()
         }
     }
 }

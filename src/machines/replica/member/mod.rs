@@ -116,7 +116,7 @@ impl Member {
         let (last, is_damaged, now) = (turn.core.zxids.proposed, turn.core.storage.is_damaged(), turn.now);
         let is_empty = last == Zxid::ZERO && snapshot_count == 0;
         let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-        // With an epoch beside it, the history is known to be empty.
+        // With an epoch beside it, the lineage is known to be empty.
         let is_newcomer = is_empty
             && epochs.current == 0
             && settings.empty_disk == EmptyDisk::MayBeNew
@@ -202,13 +202,13 @@ impl Member {
         self.clients.service()
     }
 
-    /// The last epoch whose history this server has.
+    /// The last epoch whose lineage this server has.
     pub fn current_epoch(&self) -> Epoch {
         self.epochs.current()
     }
 
     /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.
-    pub fn has_history(&self) -> bool {
+    pub fn has_lineage(&self) -> bool {
         self.may_vote && !self.is_newcomer
     }
 }

@@ -26,7 +26,7 @@ impl Role {
         matches!(self, Role::Leading(leader) if leader.is_established())
     }
 
-    /// Whether this server leads or follows in an epoch that has begun: all its history up to there is committed.
+    /// Whether this server leads or follows in an epoch that has begun: all its lineage up to there is committed.
     pub fn is_in_epoch(&self) -> bool {
         match self {
             Role::Leading(leader) => leader.is_established(),

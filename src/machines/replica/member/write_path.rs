@@ -37,7 +37,7 @@ use super::learner::following::Following;
 use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
 use super::learner::sync::DigestCheck;
 use super::role::Role;
-use crate::replica::core::{Admitted, Core, HistoryState, MOVE_XID, sync_echo};
+use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID, sync_echo};
 
 impl Member {
     /// (1) A request of a client of this server.
@@ -193,7 +193,7 @@ impl Member {
         };
         let record = amended.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
-        if self.settings.logs() && !matches!(cx.core.storage.past, HistoryState::Apart) {
+        if self.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Apart) {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);
@@ -274,7 +274,7 @@ impl Member {
         Ok(upgraded)
     }
 
-    /// (7) Everything durable may be acknowledged, unless memory holds another history than the disk.
+    /// (7) Everything durable may be acknowledged, unless memory holds another lineage than the disk.
     pub(super) fn on_durable(&mut self, cx: &mut Context<'_>) {
         if let Some(durable) = cx.core.storage.durable() {
             match &mut self.role {

@@ -1,8 +1,8 @@
 //! acceptedEpoch and currentEpoch, and whether they fit a member's data (ZK: QuorumPeer.loadDataBase).
 //!
 //! On disk, `epoch of the last zxid <= currentEpoch <= acceptedEpoch` always holds, with one exception: a new leader
-//! extended the history, and the power failed before currentEpoch was written. Such a history may be incomplete, so it
-//! must not vote. A history that was *replaced* has no such gap. It begins with a snapshot that names the epoch, so
+//! extended the lineage, and the power failed before currentEpoch was written. Such a lineage may be incomplete, so it
+//! must not vote. A lineage that was *replaced* has no such gap. It begins with a snapshot that names the epoch, so
 //! both take effect at once, and the file may follow later (closes ZOOKEEPER-1653, 2354).
 
 use ringkeeper_wire::base::Zxid;
@@ -23,8 +23,8 @@ pub struct Epochs {
 pub struct CheckedEpochs {
     pub accepted: i64,
     pub current: i64,
-    /// The history is that of an epoch currentEpoch does not vouch for: the member goes on as one without data
-    /// (zxid -1 in votes and ACKEPOCH) until a leader has given it a history.
+    /// The lineage is that of an epoch currentEpoch does not vouch for: the member goes on as one without data
+    /// (zxid -1 in votes and ACKEPOCH) until a leader has given it a lineage.
     pub is_ahead: bool,
     /// The files to write, in this order: those that were missing, and an epoch adopted from an interrupted write.
     pub write: Vec<(EpochFile, i64)>,
@@ -83,7 +83,7 @@ pub fn check_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<Ch
     if accepted < current {
         return Err(EpochError::AcceptedBelowCurrent { accepted, current });
     }
-    // The history was complete when the write began, so its number counts as much as if the rename had happened.
+    // The lineage was complete when the write began, so its number counts as much as if the rename had happened.
     if let Some(cut_short) = epochs.current_tmp
         && of_history > current
         && (of_history..=accepted).contains(&cut_short)
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_that_replaced_a_history_brings_its_epoch() {
+    fn a_snapshot_that_replaced_a_lineage_brings_its_epoch() {
         let check = |accepted, current| {
             check_epochs(&Epochs { accepted, current, current_tmp: None }, 6, Zxid(5 << 32 | 7))
                 .map(|it| (it.current, it.write))
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_epoch_is_taken_from_the_history() {
+    fn a_missing_epoch_is_taken_from_the_lineage() {
         assert_eq!(check(None, None, None, 3), (3, 3, false, 2));
         assert_eq!(check(Some(5), None, None, 3), (5, 3, false, 1));
         assert_eq!(check(Some(5), Some(4), Some(5), 3), (5, 4, false, 0));
@@ -137,10 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn a_history_ahead_of_its_epoch_is_adopted_with_the_cut_write_or_does_not_vote() {
+    fn a_lineage_ahead_of_its_epoch_is_adopted_with_the_cut_write_or_does_not_vote() {
         assert_eq!(check(Some(6), Some(4), Some(6), 6), (6, 6, false, 1));
         assert_eq!(check(Some(6), Some(4), None, 6), (6, 4, true, 0));
-        assert_eq!(check(Some(6), Some(4), Some(5), 6), (6, 4, true, 0), "it does not vouch for this history either");
+        assert_eq!(check(Some(6), Some(4), Some(5), 6), (6, 4, true, 0), "it does not vouch for this lineage either");
         assert_eq!(check(Some(6), Some(4), Some(9), 6), (6, 4, true, 0), "never promised");
         let odd = check_epochs(&Epochs { accepted: Some(-1), ..Epochs::default() }, 0, Zxid(0));
         assert_eq!(odd, Err(EpochError::OutOfRange { file: EpochFile::Accepted, epoch: -1 }));

@@ -4,7 +4,7 @@
 //! same disks names the same one. The new ensemble has that one member. It needs nobody's vote, and all others join it
 //! by snapshot.
 //!
-//! The new history begins in an epoch far above every old one. That keeps both apart:
+//! The new lineage begins in an epoch far above every old one. That keeps both apart:
 //!
 //! - A client that has seen lost transactions is not "ahead" of the new ensemble. It is let in, and learns that its
 //!   session has ended.
@@ -52,7 +52,7 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Zab's order of histories. A damaged one may lack a part of what its epoch began with.
+    /// Zab's order of lineages. A damaged one may lack a part of what its epoch began with.
     fn rank(&self) -> (Epoch, Zxid, ServerId) {
         let vouched = if self.is_damaged { Epoch::ZERO } else { Epoch(self.current_epoch) };
         (vouched.max(Epoch::of(self.last_zxid)), self.last_zxid, self.id)
@@ -70,7 +70,7 @@ impl Survivor {
 /// The ensemble that takes the place of the lost one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewEnsemble {
-    /// The survivor whose history goes on. All others give up theirs.
+    /// The survivor whose lineage goes on. All others give up theirs.
     pub founder: ServerId,
     /// Its acceptedEpoch and currentEpoch.
     pub epoch: i64,
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_history_goes_on_in_zabs_order() {
+    fn the_newest_lineage_goes_on_in_zabs_order() {
         let founder = |one: &Survivor, other: &Survivor| plan(&[one, other], &[3, 4, 5]).unwrap().founder.0;
         let two = survivor(2, 4, 0x4_0000_0009);
         assert_eq!(founder(&survivor(1, 4, 0x4_0000_000a), &two), 1);

@@ -104,7 +104,7 @@ impl std::fmt::Display for BootError {
             ),
             BootError::Epochs(error) => error.fmt(f),
             BootError::NotInHistory { wanted, last } => {
-                write!(f, "this server's history has no zxid {wanted}; the last before it is {last}")
+                write!(f, "this server's journal has no zxid {wanted}; the last before it is {last}")
             }
         }
     }

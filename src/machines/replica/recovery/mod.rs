@@ -3,16 +3,16 @@
 //! All of it is read, at a start or beside a running server; nothing here is kept.
 
 mod epochs;
-mod history;
 mod lost_quorum;
 mod media;
 mod prefetch;
 mod proof;
+mod rebuild;
 mod stretch;
 
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
-pub use history::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
 pub use proof::{EpochDamage, ProgressNote, doubtful_epochs, verify_epochs, verify_journal};
+pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

@@ -47,7 +47,7 @@ pub fn verify_journal(
     position: &JournalPosition,
 ) -> Result<(), BootError> {
     let written = position.segments.last().map(|segment| segment.id);
-    // Below the floor lies a history that has been replaced since.
+    // Below the floor lies a lineage that has been replaced since.
     for note in notes.iter().filter(|note| note.segment >= inventory.floor.max(SegmentId(1))) {
         let is_reached = match note.through {
             Some(through) => written >= Some(note.segment) && position.last_zxid >= through,
@@ -145,7 +145,7 @@ pub fn verify_epochs(
 }
 
 /// The epochs of a member whose disk is damaged: the highest that any file there names. Only acceptedEpoch is written.
-/// currentEpoch stays as it is until there is a history for it, so that the next start finds the damage, too.
+/// currentEpoch stays as it is until there is a lineage for it, so that the next start finds the damage, too.
 pub fn doubtful_epochs(files: &Epochs, noted: &ProgressNote, vouched: Epoch, last: Zxid) -> CheckedEpochs {
     let read = |number: Option<i64>| number.filter(|number| is_epoch(*number)).map(Epoch);
     let (accepted, current) = (read(files.accepted), read(files.current));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn epoch_files_below_a_note_are_damage_until_there_is_a_new_history() {
+    fn epoch_files_below_a_note_are_damage_until_there_is_a_new_lineage() {
         let (noted, last) = (ProgressNote { accepted: 5, current: 4, ..ProgressNote::default() }, Zxid(3 << 32 | 5));
         assert!(verify_epochs(&files(Some(5), Some(4)), &noted, Epoch::ZERO, last).is_ok());
         for current in [None, Some(3), Some(-1)] {

@@ -6,7 +6,7 @@
 //!   ReadOn -> waiting -> a chunk of packets -> waiting -> ... the last chunk
 //! ```
 //!
-//! Nothing is sent until a first pass has shown three things: the learner's last transaction is in this history, the
+//! Nothing is sent until a first pass has shown three things: the learner's last transaction is in this lineage, the
 //! records behind it lead without a gap to the oldest transaction kept in memory, and they are not so many that a
 //! snapshot would be cheaper (ZOOKEEPER-1154, 2418, 2846, 4352). The second pass costs the disk little, because it
 //! reads from the page cache, and two passes cost no memory.
@@ -220,7 +220,7 @@ impl Stretch {
                     }
                 }
             }
-            // A history that starts with a snapshot of the learner's last transaction says so in its first marker.
+            // A lineage that starts with a snapshot of the learner's last transaction says so in its first marker.
             if let Stage::Searching { .. } = self.stage
                 && batch.through() == after
                 && after > Zxid::ZERO

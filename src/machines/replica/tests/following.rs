@@ -1,4 +1,4 @@
-//! A follower whose history is cut, or may have to be: what of it reaches the disk, and when.
+//! A follower whose lineage is cut, or may have to be: what of it reaches the disk, and when.
 
 use ringkeeper_state::mail::{Connect, Service, ToShard};
 use ringkeeper_wire::base::SessionId;
@@ -10,7 +10,7 @@ use super::*;
 const ONE: i64 = 1 << 32;
 
 #[test]
-fn a_marker_may_land_after_its_history_was_cut() {
+fn a_marker_may_land_after_its_lineage_was_cut() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 3);
     rig.lost(link);
@@ -55,9 +55,9 @@ fn a_member_that_cannot_truncate_asks_the_same_leader_for_a_snapshot() {
     assert_eq!(unable_to_cut().handshake(3).1, ack_epoch(-1, AckEpoch::PROMISED_BEFORE));
 }
 
-/// A leader must know the true history of each voter whose promise it counts.
+/// A leader must know the true lineage of each voter whose promise it counts.
 #[test]
-fn a_member_that_cannot_truncate_keeps_its_vote_and_tells_its_history_in_the_next_epoch() {
+fn a_member_that_cannot_truncate_keeps_its_vote_and_tells_its_lineage_in_the_next_epoch() {
     let mut rig = unable_to_cut();
     assert!(rig.replica.member().may_vote);
     assert_eq!(rig.handshake(4).1, ack_epoch(2 * ONE + 3, 2));

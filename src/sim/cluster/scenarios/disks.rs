@@ -125,7 +125,7 @@ fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
 fn a_leaders_snapshot_takes_the_last_inode() {
     let plan =
         Plan { disk_bytes: Some(100 << 20), disk_files: Some(1_000), commit_log_count: 0, log_sync: false, ..calm() };
-    scenario(&plan, "a new history waits for its first segment", Invariant(39), |s| {
+    scenario(&plan, "a new lineage waits for its first segment", Invariant(39), |s| {
         let [leader, follower, other] = s.roles();
         s.connect_to(leader)?;
         for _ in 0..20 {

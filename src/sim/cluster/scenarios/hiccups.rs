@@ -268,9 +268,9 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         let sync = Op::Sync { path: "/".into() };
         s.ask(0, vec![sync.clone(), sync, set(b"behind the syncs")]);
         s.wait(10)?;
-        let committed = s.history.committed();
+        let committed = s.ledger.committed();
         s.heal_at_once();
-        s.until("the write is committed", |s| s.history.committed() > committed)?;
+        s.until("the write is committed", |s| s.ledger.committed() > committed)?;
         s.cut(follower, leader);
         s.wait(10)?;
         s.request(Op::GetData { path: "/".into(), watch: false })?;

@@ -84,12 +84,12 @@ impl Script {
     }
 
     pub(super) fn epoch(&self) -> Epoch {
-        self.history.reigns.keys().next_back().copied().unwrap_or_default()
+        self.ledger.reigns.keys().next_back().copied().unwrap_or_default()
     }
 
     /// The leader, and then other members, those first that would win an election.
     pub(super) fn roles<const N: usize>(&self) -> [usize; N] {
-        let leader = self.history.reigns[&self.epoch()].member;
+        let leader = self.ledger.reigns[&self.epoch()].member;
         let mut members = Vec::from_iter((0..self.members.len()).rev());
         members.sort_by_key(|member| (*member != leader, !self.members[*member].votes));
         std::array::from_fn(|at| members[at])

@@ -23,7 +23,7 @@ struct Harness {
 }
 
 impl Harness {
-    /// Server `me`, looking since now with an empty history of epoch 0.
+    /// Server `me`, looking since now with an empty lineage of epoch 0.
     fn looking(me: i64, view: View) -> Harness {
         let mut server = Harness::new(me, view);
         server.look(0, 0);

@@ -29,7 +29,7 @@ pub fn limits(timing: Timing) -> LearnerLimits {
     }
 }
 
-/// A server with no history, elected by itself and `by`.
+/// A server with no lineage, elected by itself and `by`.
 pub fn elected(me: i64, by: &[i64]) -> Elected {
     let by: BTreeSet<ServerId> = by.iter().copied().chain([me]).map(ServerId).collect();
     Elected {
@@ -480,8 +480,8 @@ fn a_learner_that_keeps_reconnecting_is_synchronized_only_after_a_pause() {
     assert_eq!(asks(&out), 1, "but in the end it is");
     leader.learners_mut().on_gone(LinkId(301));
     send_follower_info(&mut leader, 302, 2, 0, 4_101);
-    let no_history = Packet::with(PacketKind::AckEpoch, Zxid::NONE, AckEpoch { current_epoch: -1 }.encode());
-    assert_eq!(asks(&receive(&mut leader, 302, &no_history, at(4_101))), 1, "and a snapshot may follow at once");
+    let no_lineage = Packet::with(PacketKind::AckEpoch, Zxid::NONE, AckEpoch { current_epoch: -1 }.encode());
+    assert_eq!(asks(&receive(&mut leader, 302, &no_lineage, at(4_101))), 1, "and a snapshot may follow at once");
 }
 
 /// Its followers would go on without it, and all they commit would wait in its memory.

@@ -71,12 +71,12 @@ impl Replica {
         self.core.storage.succession.take()
     }
 
-    /// `None` while the disk has no history that counts: it is damaged, or being replaced.
+    /// `None` while the disk has no lineage that counts: it is damaged, or being replaced.
     #[doc(hidden)]
     pub fn standing(&self) -> Option<Standing> {
         let (journal, snapshots) = (&self.core.storage.journal, &self.core.storage.snapshots);
         let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
-        (self.core.storage.past.is_same() && !self.core.storage.is_damaged()).then(|| Standing {
+        (self.core.storage.lineage.is_same() && !self.core.storage.is_damaged()).then(|| Standing {
             durable: self.core.storage.reach(),
             committed: is_sure.then_some(self.core.zxids.committed),
             segment: journal.landed_in().map_or(journal.floor(), |(segment, _)| segment),

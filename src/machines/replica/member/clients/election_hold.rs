@@ -30,7 +30,7 @@ pub struct ElectionHold {
     doubts: BTreeMap<SessionId, Doubt>,
     /// The leader of the epoch that a planned one ends has logged no moves.
     has_missed_moves: bool,
-    /// The history was cut during the wait, and the shards still have the old tree.
+    /// The lineage was cut during the wait, and the shards still have the old tree.
     pub cut: Option<Box<Cut>>,
 }
 

@@ -332,7 +332,7 @@ impl Member {
         }
     }
 
-    /// TRUNC: goes on with a prefix of the history, and with the clients that wait.
+    /// TRUNC: goes on with a prefix of the lineage, and with the clients that wait.
     pub(super) fn cut_under_clients(&mut self, state: State, cx: &mut Context<'_>) {
         let to = state.zxid.max(cx.core.zxids.committed);
         let mut lost = self.forwarding.on_cut(to, cx.core.waiting.cut_behind(to));
@@ -372,7 +372,7 @@ impl Member {
         cx.core.waiting.push_overtaken(self.forwarding.take_overtaken_syncs(Zxid(i64::MAX)));
     }
 
-    /// The epoch has begun, and clients are served. What its history has not answered is asked again, in its order.
+    /// The epoch has begun, and clients are served. What its lineage has not answered is asked again, in its order.
     pub(super) fn end_election_hold(&mut self, cx: &mut Context<'_>) {
         if !self.election_hold.is_on() {
             return;

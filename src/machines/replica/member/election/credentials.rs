@@ -14,7 +14,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity, Stamp};
 use ringkeeper_zab::card::Key;
-use ringkeeper_zab::{Carries, Leader, View, Views, card};
+use ringkeeper_zab::{Leader, LearnerIdentity, View, Views, card};
 
 use crate::replica::EnsembleSettings;
 
@@ -53,12 +53,12 @@ impl Credentials {
     pub fn next_identity(&self, leader: &Leader, me: ServerId, views: impl FnOnce() -> Views) -> Option<Identity> {
         let fresh = self.fresh_id.filter(|_| leader.is_established() && !self.is_agreed())?;
         let carried = |id: ServerId| match id == me {
-            true => Some(Carries::Now(self.identity)),
+            true => Some(LearnerIdentity::Reported(self.identity)),
             false => leader.learners().reported_identity(id),
         };
         let views = views();
         let all = views.iter().flat_map(|view| view.voters()).map(carried).collect::<Option<Vec<_>>>()?;
-        let has_quorum = views.has_quorum_of(|id| matches!(carried(id), Some(Carries::Now(_))));
+        let has_quorum = views.has_quorum_of(|id| matches!(carried(id), Some(LearnerIdentity::Reported(_))));
         next(self.identity, &all, has_quorum, fresh)
     }
 
@@ -99,8 +99,10 @@ impl Credentials {
 }
 
 /// The leader's next identity, given what `all` voters carry. `has_quorum`: those that can carry one are a quorum.
-fn next(own: Option<Identity>, all: &[Carries], has_quorum: bool, fresh: EnsembleId) -> Option<Identity> {
-    let carried = || all.iter().filter_map(|it| if let Carries::Now(identity) = it { Some(*identity) } else { None });
+fn next(own: Option<Identity>, all: &[LearnerIdentity], has_quorum: bool, fresh: EnsembleId) -> Option<Identity> {
+    let carried = || {
+        all.iter().filter_map(|it| if let LearnerIdentity::Reported(identity) = it { Some(*identity) } else { None })
+    };
     let commonest = |identity: &Identity| (identity.is_agreed, carried().filter(|it| *it == Some(*identity)).count());
     let best = carried().flatten().max_by_key(commonest);
     if best.is_some_and(|best| best.is_agreed) {
@@ -122,26 +124,29 @@ mod tests {
         Some(Identity { id: EnsembleId::from_random(id), is_agreed: true })
     }
 
-    fn after(own: Option<Identity>, others: &[Carries]) -> Option<Identity> {
-        let all = [&[Carries::Now(own)], others].concat();
-        let has_quorum = all.iter().filter(|it| matches!(it, Carries::Now(_))).count() * 2 > all.len();
+    fn after(own: Option<Identity>, others: &[LearnerIdentity]) -> Option<Identity> {
+        let all = [&[LearnerIdentity::Reported(own)], others].concat();
+        let has_quorum = all.iter().filter(|it| matches!(it, LearnerIdentity::Reported(_))).count() * 2 > all.len();
         next(own, &all, has_quorum, EnsembleId::from_random(99))
     }
 
     #[test]
     fn an_identity_is_agreed_when_all_that_can_carry_it_have_it() {
-        let (none, carries) = (Carries::Now(None), Carries::Now(proposed(99)));
+        let (none, carries) = (LearnerIdentity::Reported(None), LearnerIdentity::Reported(proposed(99)));
         assert_eq!(after(None, &[none, none]), proposed(99));
         assert_eq!(after(proposed(99), &[carries, none]), proposed(99));
-        assert_eq!(after(proposed(99), &[carries, Carries::Never]), agreed(99));
-        assert_eq!(after(None, &[Carries::Never, Carries::Never]), None);
+        assert_eq!(after(proposed(99), &[carries, LearnerIdentity::Unsupported]), agreed(99));
+        assert_eq!(after(None, &[LearnerIdentity::Unsupported, LearnerIdentity::Unsupported]), None);
     }
 
     #[test]
     fn a_leader_without_one_takes_what_the_others_have() {
-        let [three, five] = [3, 5].map(|id| Carries::Now(agreed(id)));
-        assert_eq!(after(None, &[Carries::Now(proposed(3)), Carries::Now(None)]), proposed(3));
-        assert_eq!(after(proposed(7), &[Carries::Now(proposed(7)), three]), agreed(3));
-        assert_eq!(after(None, &[five, three, three, Carries::Never]), agreed(3));
+        let [three, five] = [3, 5].map(|id| LearnerIdentity::Reported(agreed(id)));
+        assert_eq!(
+            after(None, &[LearnerIdentity::Reported(proposed(3)), LearnerIdentity::Reported(None)]),
+            proposed(3)
+        );
+        assert_eq!(after(proposed(7), &[LearnerIdentity::Reported(proposed(7)), three]), agreed(3));
+        assert_eq!(after(None, &[five, three, three, LearnerIdentity::Unsupported]), agreed(3));
     }
 }

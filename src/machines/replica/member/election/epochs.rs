@@ -8,7 +8,7 @@ use crate::replica::{Effects, EpochFile, PeerEffect};
 pub struct EpochFiles {
     /// The last epoch promised to a leader.
     accepted: Epoch,
-    /// The last epoch whose history this member has.
+    /// The last epoch whose lineage this member has.
     current: Epoch,
     /// The start has found damage: the file may hold less than `current`.
     pub is_doubtful: bool,

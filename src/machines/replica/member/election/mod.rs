@@ -43,12 +43,12 @@ impl Member {
             && self.epochs.are_written()
             && core.storage.files_before_next_batch == 0
             && !core.storage.failed;
-        // Even an empty history gets a batch first: the next start would take an epoch without one for damage.
+        // Even an empty lineage gets a batch first: the next start would take an epoch without one for damage.
         let at_rest = at_rest && (core.storage.has_landed || core.storage.is_damaged());
         if !matches!(self.role, Role::Resting) || !at_rest || self.voting.is_paused(cx.now.mono) {
             return;
         }
-        if !core.storage.past.is_same() {
+        if !core.storage.lineage.is_same() {
             return core.storage.reload_if_apart(cx.out);
         }
         if self.voting.is_tree_tainted() {
@@ -196,7 +196,7 @@ impl Member {
         }
     }
 
-    /// An epoch is on disk: a promise may be given, or the epoch's history acknowledged.
+    /// An epoch is on disk: a promise may be given, or the epoch's lineage acknowledged.
     pub(super) fn on_epoch_written(&mut self, file: EpochFile, epoch: Epoch, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         self.epochs.on_written(file, epoch);
@@ -243,10 +243,10 @@ impl Member {
     }
 
     pub(super) fn tick_role(&mut self, cx: &mut Context<'_>) {
-        // While a new history gets its name on disk, the journal writes nothing. A long queue is then no fault of the
+        // While a new lineage gets its name on disk, the journal writes nothing. A long queue is then no fault of the
         // disk.
         if cx.core.storage.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX
-            && !cx.core.storage.past.is_publishing()
+            && !cx.core.storage.lineage.is_publishing()
         {
             self.leave_role("this server's disk is too far behind: more waits for it than may", cx);
         }
@@ -358,9 +358,9 @@ impl Member {
 
     pub(super) fn on_space_news(&mut self, news: RoomNews, cx: &mut Context<'_>) {
         cx.core.disk().on_room(news, cx.now);
-        cx.core.disk().on_room_for_history(news, cx.now, cx.out);
+        cx.core.disk().on_room_for_lineage(news, cx.now, cx.out);
         if cx.core.storage.has_lost_its_snapshot() {
-            // The old history still counts. The new one is fetched again when there is room for it.
+            // The old lineage still counts. The new one is fetched again when there is room for it.
             self.leave_role(DISK_FULL, cx);
             cx.core.disk().give_up_publishing(cx.out);
         }
@@ -373,7 +373,7 @@ impl Member {
         core.storage.snapshots.space.lack.file &=
             !self.epochs.are_written() || core.storage.files_before_next_batch > 0;
         // A member that may not vote with its files deletes none.
-        let has_history = self.may_vote && !self.is_newcomer;
+        let has_lineage = self.may_vote && !self.is_newcomer;
         // After a start the whole log counts as committed, though its end may not be. So the last snapshot but one
         // stays outside an epoch, unless no epoch can be reached without its room. Then the newest one counts, because
         // only a leader could tell of its commit. A cut that then fails is healed by the leader's snapshot.
@@ -382,10 +382,10 @@ impl Member {
             (false, true) if mark("a full member without a leader keeps one snapshot") => core.zxids.proposed,
             (false, _) => core.zxids.committed.min(core.storage.snapshots.newest_but_one()),
         };
-        let is_unadopted = has_history && self.is_unadopted(core);
+        let is_unadopted = has_lineage && self.is_unadopted(core);
         let leeway = SpacePolicy {
-            committed: (has_history && !self.learner_sync.reads_journal()).then_some(committed),
-            may_snapshot: has_history && self.settings.logs() && !is_unadopted,
+            committed: (has_lineage && !self.learner_sync.reads_journal()).then_some(committed),
+            may_snapshot: has_lineage && self.settings.logs() && !is_unadopted,
             is_unadopted,
         };
         core.disk().manage_space(leeway, cx.now, cx.out);

@@ -59,7 +59,7 @@ impl DiskStalls {
         let elapsed_ms = now.millis_since(std::mem::replace(&mut self.last_tick, now)).min(ELAPSED_MS_MAX);
         let before_ms = self.longest_ms();
         let writes_files = !epochs.are_written() || core.storage.files_before_next_batch > 0;
-        self.journal_ms = if core.storage.journal.is_writing() && core.storage.past.is_same() {
+        self.journal_ms = if core.storage.journal.is_writing() && core.storage.lineage.is_same() {
             self.journal_ms + elapsed_ms
         } else {
             0

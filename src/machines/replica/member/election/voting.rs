@@ -3,7 +3,7 @@
 //! A *dispute*: a transaction gives another digest here than its leader has promised. Either tree may be the wrong one,
 //! so the majority decides. This member reads its disk again, keeps its vote, and votes for anybody but that leader. If
 //! a quorum follows that leader all the same, and has committed the transaction, this member was wrong: it takes a
-//! snapshot, and sets its own history aside.
+//! snapshot, and sets its own lineage aside.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -92,7 +92,7 @@ impl Voting {
         self.took_ms
     }
 
-    /// Begins to vote. `last`: proof of what is on disk; `None` if this server has no history to vote with.
+    /// Begins to vote. `last`: proof of what is on disk; `None` if this server has no lineage to vote with.
     pub fn look(
         &mut self,
         last: Option<&Durable>,

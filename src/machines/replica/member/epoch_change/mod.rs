@@ -3,7 +3,7 @@
 //! another.
 //!
 //! The leader is not in question, so nobody votes. But there is only one way into an epoch: a new link to the leader, a
-//! promise, its history, NEWLEADER. Members of ours go that way while their clients wait:
+//! promise, its lineage, NEWLEADER. Members of ours go that way while their clients wait:
 //!
 //! ```text
 //!   leader     orders nothing new - all it has ordered is committed - PING of the next epoch, end of links - leads anew
@@ -18,7 +18,7 @@
 //! To Apache's members that PING is one like any other. They lose their leader, disconnect their clients and vote, and
 //! find the leader where it was. If they are too many for it to lead without them, it votes with them.
 //!
-//! Clients do not wait for ever: if the new epoch takes too long, or comes with another history, this is the end of a
+//! Clients do not wait for ever: if the new epoch takes too long, or comes with another lineage, this is the end of a
 //! role like any other. So it is if another epoch begins than the one announced, as for a follower that was paused
 //! meanwhile: its clients may have gone on elsewhere, and their old requests here must not be ordered behind that.
 
@@ -151,7 +151,7 @@ impl Member {
 // A leader restores a backup for the whole ensemble.
 //
 // To Zab the backup is the last proposal of an epoch: it has the next zxid, and at first only the leader has it on
-// disk. The leader then begins a planned epoch. No transactions lead to its history, so every learner is sent a
+// disk. The leader then begins a planned epoch. No transactions lead to its lineage, so every learner is sent a
 // snapshot. If another leader comes first, the backup is cut like any proposal without a quorum.
 //
 // A backup with later zxids than the ensemble has waits for one more planned epoch, whose number is above them.
@@ -185,12 +185,12 @@ impl Member {
                 self.serve_clients(Service::Nobody, cx);
                 cx.core.release(cx.out);
                 cx.core.swap_for_backup(cx.out);
-                self.forget_history(cx);
-                cx.core.storage.set_history_aside(cx.out);
+                self.forget_lineage(cx);
+                cx.core.storage.set_lineage_aside(cx.out);
                 cx.core.disk().publish(self.epochs.current().0, cx.now, cx.out);
                 None
             }
-            Restore::Writing if !cx.core.storage.past.is_same() => None,
+            Restore::Writing if !cx.core.storage.lineage.is_same() => None,
             Restore::Writing => {
                 cx.core.restore = Restore::Spreading(last);
                 self.diagnostics.on_restored(cx.now);

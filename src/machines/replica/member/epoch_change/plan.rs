@@ -5,8 +5,8 @@
 //!   before the ensemble has caught up with that number.
 //! - *Leadership transfer.* This has two steps in front. The successor stops forwarding and waits for its answers,
 //!   because it cannot send requests to itself again later; its word that it is prepared also shows that it is alive.
-//!   And the leader tells it where each session's client is (`homes.rs`). The safety of the history depends on neither:
-//!   the successor gathers promises and compares histories like every leader. `codec::succession` has the packets.
+//!   And the leader tells it where each session's client is (`homes.rs`). The safety of the lineage depends on neither:
+//!   the successor gathers promises and compares lineages like every leader. `codec::succession` has the packets.
 
 use std::collections::BTreeSet;
 use std::fmt;

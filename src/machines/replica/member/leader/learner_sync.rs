@@ -13,7 +13,7 @@ use ringkeeper_state::snapshot::{StreamChunks, stream};
 use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::{History, Learners, Plan, SyncKind};
+use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
 
 use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
 use crate::replica::member::events::Context;
@@ -21,13 +21,13 @@ use crate::replica::member::role::Role;
 use crate::replica::recovery::put_committed;
 use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
 
-/// A snapshot costs a ringkeeper its clients and its history, so it gets a stretch of this length however small the tree is.
+/// A snapshot costs a ringkeeper its clients and its lineage, so it gets a stretch of this length however small the tree is.
 /// A much longer one would not arrive within the hold, and would delay a quorum that needs this learner.
 const SHORT_STRETCH_BYTES: u64 = 16 << 20;
 
 pub struct LearnerSync {
     /// The latest committed transactions.
-    history: History,
+    committed_log: CommittedLog,
     /// Logged, but not known to be committed. While this server leads, its leader's machine has these.
     uncommitted: VecDeque<(Zxid, Bytes)>,
     /// Learners for whom a stretch is read. The journal's files are kept meanwhile.
@@ -45,13 +45,13 @@ impl LearnerSync {
     /// `recent`: the last logged transactions, which end at `last`.
     pub fn new(last: Zxid, recent: Vec<(Zxid, Bytes)>, count_max: usize) -> LearnerSync {
         let first = recent.first().map_or(last, |(zxid, _)| Zxid(zxid.0 - 1));
-        let mut history = History::new(first, count_max);
+        let mut committed_log = CommittedLog::new(first, count_max);
         for (zxid, record) in recent {
-            history.push(zxid, record);
+            committed_log.push(zxid, record);
         }
-        history.restart_if_not_at(last);
+        committed_log.restart_if_not_at(last);
         LearnerSync {
-            history,
+            committed_log,
             uncommitted: VecDeque::new(),
             stretches: BTreeSet::new(),
             unread: BTreeSet::new(),
@@ -61,12 +61,12 @@ impl LearnerSync {
     }
 
     #[cfg(test)]
-    pub fn history(&self) -> &History {
-        &self.history
+    pub fn committed_log(&self) -> &CommittedLog {
+        &self.committed_log
     }
 
     pub fn limit_bytes(&mut self, bytes: u64) {
-        self.history.limit_bytes(bytes);
+        self.committed_log.limit_bytes(bytes);
     }
 
     pub fn on_logged(&mut self, zxid: Zxid, record: Bytes) {
@@ -84,7 +84,7 @@ impl LearnerSync {
     }
 
     pub fn push_committed(&mut self, zxid: Zxid, record: Bytes) {
-        self.history.push(zxid, record);
+        self.committed_log.push(zxid, record);
     }
 
     /// `epoch` has begun. That commits everything of earlier epochs, and its own transactions up to `committed`.
@@ -92,27 +92,27 @@ impl LearnerSync {
         while let Some((zxid, record)) =
             self.uncommitted.pop_front_if(|(zxid, _)| Epoch::of(*zxid) < epoch || *zxid <= committed)
         {
-            self.history.push(zxid, record);
+            self.committed_log.push(zxid, record);
         }
     }
 
-    /// Between two roles, all that is logged counts as history. The next leader decides whether it is committed or cut.
+    /// Between two roles, all that is logged counts as lineage. The next leader decides whether it is committed or cut.
     pub fn keep_uncommitted(&mut self) {
         for (zxid, record) in std::mem::take(&mut self.uncommitted) {
-            self.history.push(zxid, record);
+            self.committed_log.push(zxid, record);
         }
     }
 
     /// Undoes [`LearnerSync::keep_uncommitted`]: the same leader still waits for a quorum for these proposals.
     pub fn reopen(&mut self, committed: Zxid, outstanding: VecDeque<(Zxid, Bytes)>) {
-        self.history.forget_above(committed);
+        self.committed_log.forget_above(committed);
         self.uncommitted = outstanding;
     }
 
     /// The state was replaced by one that ends at `last`.
     pub fn restart(&mut self, last: Zxid) {
         self.uncommitted.clear();
-        self.history.restart(last);
+        self.committed_log.restart(last);
     }
 }
 
@@ -131,16 +131,16 @@ impl LearnerSync {
     ) -> Option<Zxid> {
         let is_ringkeeper = role.learners().is_stamped(link) && !settings.force_snapshot;
         let fork = self
-            .history
+            .committed_log
             .fork_of(learner_last)
             .filter(|_| is_ringkeeper && mark("a learner cuts the end of an earlier epoch"));
         let cut = fork.map(|to| Packet::bare(PacketKind::Trunc, to));
         let learner_last = fork.unwrap_or(learner_last);
-        match self.history.plan(learner_last, settings.force_snapshot) {
+        match self.committed_log.plan(learner_last, settings.force_snapshot) {
             Plan::Diff { zxid, after } => {
-                self.send_history(link, cut.unwrap_or(Packet::bare(PacketKind::Diff, zxid)), after, role.learners(), cx)
+                self.send_lineage(link, cut.unwrap_or(Packet::bare(PacketKind::Diff, zxid)), after, role.learners(), cx)
             }
-            Plan::Trunc { to } => self.send_history(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
+            Plan::Trunc { to } => self.send_lineage(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
             Plan::Older => {
                 let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
                 let Some(mut order) = factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx))
@@ -152,7 +152,7 @@ impl LearnerSync {
                 }
                 self.read_stretch(
                     order,
-                    cut.unwrap_or(Packet::bare(PacketKind::Diff, self.history.last())),
+                    cut.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),
                     role.learners(),
                     cx,
                 )
@@ -161,7 +161,7 @@ impl LearnerSync {
         }
     }
 
-    fn send_history(
+    fn send_lineage(
         &self,
         link: LinkId,
         first: Packet,
@@ -174,18 +174,18 @@ impl LearnerSync {
         tracing::info!(mode = ?first.kind, zxid = %first.zxid, after = %after, "synchronizing a learner");
         let mut bytes = Vec::new();
         first.encode(&mut bytes);
-        for (zxid, record) in self.history.above(after) {
+        for (zxid, record) in self.committed_log.above(after) {
             put_committed(&mut bytes, *zxid, record.clone());
         }
         cx.steps.master(|out| learners.feed(link, Bytes::from(bytes), out));
-        Some(self.history.last())
+        Some(self.committed_log.last())
     }
 
     /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
     /// smaller than `factor` times a snapshot.
     fn plan_stretch(&self, link: LinkId, after: Zxid, factor: f64, cx: &Context<'_>) -> Option<StretchOrder> {
         let core = &*cx.core;
-        let through = self.history.oldest().unwrap_or(self.history.last());
+        let through = self.committed_log.oldest().unwrap_or(self.committed_log.last());
         let segments = core.storage.journal.segments_from(after);
         if segments.is_empty() || through > core.storage.journal.last_durable() {
             return None;
@@ -214,13 +214,13 @@ impl LearnerSync {
         cx.out.stretches.push(StretchEffect::Read(order));
         cx.steps.master(|out| {
             learners.await_stretch(link, first.to_bytes());
-            for (zxid, record) in self.history.above(through) {
+            for (zxid, record) in self.committed_log.above(through) {
                 let mut bytes = Vec::new();
                 put_committed(&mut bytes, *zxid, record.clone());
                 learners.feed(link, bytes.into(), out);
             }
         });
-        Some(self.history.last())
+        Some(self.committed_log.last())
     }
 
     /// The learner has taken the last chunk of its stretch: asks for the next one.

@@ -81,9 +81,9 @@ impl Member {
         }
     }
 
-    /// A quorum has our history: the epoch is ours, and everything logged so far is committed.
+    /// A quorum has our lineage: the epoch is ours, and everything logged so far is committed.
     fn on_established(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
-        tracing::info!(epoch = epoch.0, "leading: a quorum has this server's history");
+        tracing::info!(epoch = epoch.0, "leading: a quorum has this server's data");
         self.on_epoch_begun(epoch, cx);
         let core = &mut cx.core;
         // Parity SE-15.
@@ -221,7 +221,7 @@ impl Member {
 
     /// Sends a learner everything behind `learner_last`, its last transaction.
     fn synchronize(&mut self, link: LinkId, learner_last: Zxid, cx: &mut Context<'_>) {
-        assert!(!cx.steps.has_commits(), "what is committed by now must be in the history that is sent");
+        assert!(!cx.steps.has_commits(), "what is committed by now must be in the lineage that is sent");
         self.send_proposals(cx);
         let catch_up = &self.settings.catch_up;
         if let Some(through) = self.learner_sync.begin(link, learner_last, catch_up, &self.stalls, &mut self.role, cx) {

@@ -122,9 +122,9 @@ impl Following {
         self.connection.on_leader_silent(failed_attempts, now)
     }
 
-    /// DIFF: the leader's history continues this one, so everything up to `last` is committed. A COMMIT that was lost
+    /// DIFF: the leader's lineage continues this one, so everything up to `last` is committed. A COMMIT that was lost
     /// with the last link does not come again.
-    pub fn keep_history(&mut self, last: Zxid) {
+    pub fn keep_lineage(&mut self, last: Zxid) {
         self.committed = last;
     }
 
@@ -135,7 +135,7 @@ impl Following {
         if to != core.storage.journal.last_durable() || to != core.zxids.proposed {
             return core.storage.request_reload(Reload::Through(to), cx.out);
         }
-        self.keep_history(to);
+        self.keep_lineage(to);
         cx.steps.learner(|out| self.learner.on_truncated(cx.now.mono, out));
     }
 

@@ -1,10 +1,10 @@
-//! The member as follower or observer: it connects to its leader, takes over the leader's history, and serves.
+//! The member as follower or observer: it connects to its leader, takes over the leader's lineage, and serves.
 //! `write_path.rs` has the way of proposals and commits.
 //!
 //! Until UPTODATE clients are shown nothing: what a leader calls committed is so only once a quorum follows it.
 //!
 //! TRUNC and SNAP change the past. The new state is kept in memory alone until NEWLEADER; then it becomes a snapshot
-//! with a journal of its own, published by one rename (`core/past.rs`). A link that breaks before that leaves the disk
+//! with a journal of its own, published by one rename (`core/lineage.rs`). A link that breaks before that leaves the disk
 //! as it was, and memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
 //!
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
@@ -36,7 +36,7 @@ use super::epoch_change::homes::take_session_homes;
 use super::events::Context;
 use super::links::LinkKind;
 use super::role::Role;
-use crate::replica::core::{Core, HistoryState};
+use crate::replica::core::{Core, LineageState};
 use crate::replica::{EpochFile, PeerEffect, Reload, ReloadResult};
 
 // Following.
@@ -45,13 +45,13 @@ impl Member {
     pub(super) fn follow(&mut self, leader: ServerId, choice: LeaderChoice, cx: &mut Context<'_>) {
         let (settings, now) = (&self.settings, cx.now.mono);
         let disputed = self.voting.dispute_with(leader);
-        let has_history = self.may_vote
+        let has_lineage = self.may_vote
             && disputed.is_none()
             && (!self.is_newcomer || self.voting.election().has_vote() && settings.view.is_voter(settings.me));
         let summary = Summary {
             accepted: self.epochs.accepted().0,
             current: self.epochs.current().0,
-            last: if has_history { cx.core.zxids.proposed } else { Zxid::NONE },
+            last: if has_lineage { cx.core.zxids.proposed } else { Zxid::NONE },
             cannot_cut: self.dialler.take_snapshot_request(),
             config_version: settings.view.version,
         };
@@ -76,7 +76,7 @@ impl Member {
             LearnerEffect::Adopt { epoch } => self.adopt_epoch(Epoch(epoch), cx),
             LearnerEffect::Diff => {
                 tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
-                self.role.following().keep_history(cx.core.zxids.proposed);
+                self.role.following().keep_lineage(cx.core.zxids.proposed);
             }
             LearnerEffect::Truncate { to } => self.on_truncate(to, cx),
             LearnerEffect::Proposal { zxid, record } if self.is_rejoining() => self.on_repeated(zxid, record, cx),
@@ -132,8 +132,8 @@ impl Member {
         }
     }
 
-    /// The synchronized history is durable, so its epoch may be written. An observer that does not log leaves the file
-    /// as it is: should it become a voter one day, the epoch would claim a history that was in its memory only.
+    /// The synchronized lineage is durable, so its epoch may be written. An observer that does not log leaves the file
+    /// as it is: should it become a voter one day, the epoch would claim a lineage that was in its memory only.
     fn adopt_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         let following = self.role.following();
         if self.settings.logs() || following.sync.is_published() {
@@ -143,7 +143,7 @@ impl Member {
         }
     }
 
-    /// UPTODATE: a quorum follows this leader, so the leader's whole history is committed.
+    /// UPTODATE: a quorum follows this leader, so the leader's whole lineage is committed.
     fn on_up_to_date(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         let committed = self.role.following().on_up_to_date(epoch, &self.settings, cx);
         self.on_epoch_begun(epoch, cx);
@@ -225,7 +225,7 @@ impl Member {
     }
 }
 
-// Replacing the history.
+// Replacing the lineage.
 impl Member {
     fn on_snapshot_bytes(&mut self, bytes: &[u8], cx: &mut Context<'_>) {
         let is_identified = self.identity().is_some_and(|it| it.is_agreed);
@@ -240,7 +240,7 @@ impl Member {
         self.diagnostics.on_snapshot(leader, cx.now);
         sync.compare(&loaded, self.voting.dispute_with(leader), is_identified, cx.core);
         cx.core.replace(loaded.into(), cx.out);
-        self.on_history_replaced(cx);
+        self.on_lineage_replaced(cx);
         cx.steps.learner(|out| self.role.learner().on_streamed(&bytes[used..], cx.now.mono, out));
     }
 
@@ -251,22 +251,22 @@ impl Member {
             Reload::All => match state {
                 Ok(state) => {
                     cx.core.restore(state, cx.out);
-                    self.on_history_replaced(cx);
+                    self.on_lineage_replaced(cx);
                 }
                 // The disk was readable at the start, and only this process writes to it.
                 Err(what) => cx.core.disk().on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
             },
             // A marker is on its way to disk. The disk is read again when it has landed.
-            Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.past = HistoryState::Same,
+            Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
             Reload::Below(_) => match state {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
-                    self.on_history_replaced(cx);
+                    self.on_lineage_replaced(cx);
                     cx.core.disk().publish_continuation(self.snapshot_epoch().0, cx.now, cx.out);
                 }
                 Err(what) => {
-                    tracing::error!(code = "RK3203", %what, "no history of an epoch this server has adopted; a snapshot is asked for");
-                    cx.core.storage.past = HistoryState::Same;
+                    tracing::error!(code = "RK3203", %what, "the journal has no state of an adopted epoch; requesting a snapshot");
+                    cx.core.storage.lineage = LineageState::Same;
                     self.may_vote = false;
                 }
             },
@@ -279,46 +279,46 @@ impl Member {
                         self.cut_under_clients(state, cx);
                     } else {
                         cx.core.replace(state, cx.out);
-                        self.on_history_replaced(cx);
+                        self.on_lineage_replaced(cx);
                     }
                     if let Role::Following(following) = &mut self.role {
                         cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
                     }
                 }
                 Err(why) => {
-                    // Not a zxid of ours: only a snapshot can bring the histories together (spec: quorum 25, T-9,
+                    // Not a zxid of ours: only a snapshot can bring the lineages together (spec: quorum 25, T-9,
                     // D-11).
-                    tracing::error!(code = "RK3203", %why, "cannot cut the history where the leader says; a snapshot is asked for");
-                    cx.core.storage.past = HistoryState::Apart;
+                    tracing::error!(code = "RK3203", %why, "cannot truncate the journal at the leader's zxid; requesting a snapshot");
+                    cx.core.storage.lineage = LineageState::Apart;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
                     if let Role::Following(_) = self.role {
                         self.dialler.ask_for_snapshot();
                         self.voting.reappoint_leader();
                     }
-                    self.leave_role("TRUNC to a zxid that is not in the history here", cx);
+                    self.leave_role("TRUNC to a zxid that is not in this server's journal", cx);
                 }
             },
         }
     }
 
-    fn on_history_replaced(&mut self, cx: &mut Context<'_>) {
+    fn on_lineage_replaced(&mut self, cx: &mut Context<'_>) {
         if self.epoch_change.holds_clients() {
-            self.disconnect_all(cx); // The new epoch comes with another history: clients must not see that.
+            self.disconnect_all(cx); // The new epoch comes with another lineage: clients must not see that.
         }
-        self.give_up_election_hold("this server's history is replaced", cx);
-        self.forget_history(cx);
+        self.give_up_election_hold("this server's data is replaced", cx);
+        self.forget_lineage(cx);
     }
 
     /// The core has another state: the member and the shards go on from it.
-    pub(super) fn forget_history(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn forget_lineage(&mut self, cx: &mut Context<'_>) {
         self.voting.on_tree_replaced();
         self.read_view(cx.core, cx.now, cx.out);
         self.learner_sync.restart(cx.core.zxids.proposed);
         cx.core.reset_shards(cx.out);
     }
 
-    /// The new history is on disk under its final name. With it, `epoch` is the current one.
+    /// The new lineage is on disk under its final name. With it, `epoch` is the current one.
     pub(super) fn on_published(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         self.may_vote = true;
         let Role::Following(following) = &mut self.role else {
@@ -339,7 +339,7 @@ impl Member {
         self.settings.logs() && Epoch::of(core.zxids.proposed) > self.epochs.current()
     }
 
-    /// The epoch that a snapshot may name: the newest one whose whole initial history this server has logged.
+    /// The epoch that a snapshot may name: the newest one whose whole initial lineage this server has logged.
     pub(super) fn snapshot_epoch(&self) -> Epoch {
         match &self.role {
             Role::Following(following) if following.learner.is_settling() => following.epoch(),

@@ -33,7 +33,7 @@ impl Member {
         }
         tracing::info!(mode = "Diff", after = %last, committed = %to, "synchronizing");
         following.rejoin = Some(Rejoin { committed: to, repeated: VecDeque::new() });
-        following.keep_history(to);
+        following.keep_lineage(to);
         cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
     }
 

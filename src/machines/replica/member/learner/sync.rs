@@ -11,7 +11,7 @@ use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Learner;
 
-use crate::replica::core::{Core, HistoryState};
+use crate::replica::core::{Core, LineageState};
 use crate::replica::member::events::Context;
 
 /// A wrong digest of Apache's lasts only while it has writes outstanding. After so long the trees do differ.
@@ -40,7 +40,7 @@ pub struct Synchronization {
     /// The snapshot may show transactions that follow it: digests mean nothing until the first one matches.
     is_fuzzy: bool,
     difference: Option<Difference>,
-    /// The leader's snapshot does not continue the history on disk, which is therefore set aside.
+    /// The leader's snapshot does not continue the lineage on disk, which is therefore set aside.
     sets_aside: bool,
     /// What is committed on disk may not be the past of the leader's snapshot.
     disowns_past: bool,
@@ -149,7 +149,7 @@ impl Synchronization {
         self.ack_when_durable(learner, cx);
     }
 
-    /// Acknowledges NEWLEADER when the history before it is on disk. Later proposals are not waited for: under load the
+    /// Acknowledges NEWLEADER when the lineage before it is on disk. Later proposals are not waited for: under load the
     /// journal is never idle.
     pub fn ack_when_durable(&self, learner: &mut Learner, cx: &mut Context<'_>) {
         let Context { core, now, out, steps } = cx;
@@ -161,9 +161,9 @@ impl Synchronization {
                 steps.learner(|out| learner.on_settled(&durable, now.mono, out));
             }
             // A marker of the old journal may still be on its way, and must not land in the new one.
-            None if matches!(core.storage.past, HistoryState::Apart) && core.storage.journal.is_idle() => {
+            None if matches!(core.storage.lineage, LineageState::Apart) && core.storage.journal.is_idle() => {
                 if self.sets_aside {
-                    core.storage.set_history_aside(out);
+                    core.storage.set_lineage_aside(out);
                 }
                 match self.disowns_past {
                     true => core.disk().publish(learner.epoch(), *now, out),

@@ -1,7 +1,7 @@
 //! The lists of servers that a member knows, and its guests. The active list and the offered one are in the settings.
 //!
-//! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its history is, and goes when
-//! that history is cut. An *offered* list stands in no transaction: the first leader gives the operator's list its
+//! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its lineage is, and goes when
+//! that lineage is cut. An *offered* list stands in no transaction: the first leader gives the operator's list its
 //! first version this way, and Apache's leader may bring a proposal that never reached its log. It is kept in
 //! `zoo.cfg.dynamic.next`.
 //!
@@ -38,7 +38,7 @@ const GUEST_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub struct Membership {
-    /// The next list, if the history has one.
+    /// The next list, if the lineage has one.
     logged: Option<Arc<View>>,
     /// The version of a newer list that the start has found in the data, and that does not count.
     disowned: Option<i64>,

@@ -146,7 +146,7 @@ impl Member {
         self.membership.disowned()
     }
 
-    /// A `reconfig` was applied to the tree. There is one at a time, so the one before it in this history is committed.
+    /// A `reconfig` was applied to the tree. There is one at a time, so the one before it in this lineage is committed.
     pub(super) fn on_view_logged(&mut self, cx: &mut Context<'_>) {
         let Some(next) = logged_view(&self.settings, cx.core) else { return };
         if let Some(before) = self.membership.take_logged_before(&next) {

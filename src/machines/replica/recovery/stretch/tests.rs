@@ -34,7 +34,7 @@ impl BootMedia for Disk {
 const RECORD_BYTES: usize = 700;
 
 impl Disk {
-    /// `zxids`, four to a batch, behind a history that ends at `start`.
+    /// `zxids`, four to a batch, behind a lineage that ends at `start`.
     pub fn with(start: Zxid, zxids: impl IntoIterator<Item = i64>) -> Disk {
         let mut written = Written::behind(start, 16 << 10);
         written.flush();
@@ -117,7 +117,7 @@ fn epochs() -> Disk {
 const ENOUGH: u64 = 1 << 40;
 
 #[test]
-fn a_learner_in_the_history_gets_all_that_follows_across_epochs() {
+fn a_learner_in_the_lineage_gets_all_that_follows_across_epochs() {
     let disk = epochs();
     let all: Vec<i64> = (3..=9).map(|n| ONE + n).chain((1..=20).map(|n| TWO + n)).chain([FOUR + 1]).collect();
     assert_eq!(disk.stretch(ONE + 2, FOUR + 1, ENOUGH), Ok(all));
@@ -127,7 +127,7 @@ fn a_learner_in_the_history_gets_all_that_follows_across_epochs() {
 }
 
 #[test]
-fn a_transaction_of_another_history_is_not_in_this_one() {
+fn a_transaction_of_another_lineage_is_not_in_this_one() {
     let disk = epochs();
     for after in [ONE + 10, TWO + 21, 3 * ONE + 1, FOUR + 3, 5] {
         assert!(disk.stretch(after, FOUR + 2, ENOUGH).is_err(), "{after:#x}");
@@ -146,7 +146,7 @@ fn an_epoch_that_was_begun_and_not_written_in_counts_as_all_before_it() {
 }
 
 #[test]
-fn a_history_that_begins_with_a_snapshot_leads_on_from_it() {
+fn a_lineage_that_begins_with_a_snapshot_leads_on_from_it() {
     let disk = Disk::with(Zxid(ONE + 4), (5..=9).map(|n| ONE + n));
     assert_eq!(disk.stretch(ONE + 4, ONE + 6, ENOUGH), Ok(vec![ONE + 5, ONE + 6]));
     assert_eq!(disk.stretch(ONE + 4, ONE + 4, ENOUGH), Ok(vec![]));

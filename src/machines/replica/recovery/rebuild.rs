@@ -1,7 +1,7 @@
-//! The histories on a disk: which one counts, and its state at some zxid.
+//! The lineages on a disk: which one counts, and its state at some zxid.
 //!
-//! A disk may hold files of more than one history: a member's history is replaced by publishing a snapshot whose floor
-//! hides the journal before it (`core/past.rs`), and the files of the one before are deleted later, in any order. So
+//! A disk may hold files of more than one lineage: a member's lineage is replaced by publishing a snapshot whose floor
+//! hides the journal before it (`core/lineage.rs`), and the files of the one before are deleted later, in any order. So
 //! the first question is always the [`Inventory`]: the highest floor of any snapshot decides; a file with a lower one
 //! is superfluous, never damage.
 
@@ -106,13 +106,13 @@ pub fn tree_rules(settings: &Settings) -> TreeRules {
 /// The files on disk, sorted by what they are good for.
 pub struct Inventory {
     pub floor: SegmentId,
-    /// Oldest first: those of the history that counts, and those whose header cannot be read.
+    /// Oldest first: those of the lineage that counts, and those whose header cannot be read.
     pub snapshots: Vec<Zxid>,
-    /// Snapshots of histories that have been replaced.
+    /// Snapshots of lineages that have been replaced.
     pub superfluous: Vec<Zxid>,
     /// All segments, oldest first.
     pub segments: Vec<SegmentId>,
-    /// The highest epoch that a snapshot of this history vouches for.
+    /// The highest epoch that a snapshot of this lineage vouches for.
     pub epoch: i64,
 }
 
@@ -171,7 +171,7 @@ pub fn rebuild(
     let usable = &inventory.snapshots[..inventory.snapshots.partition_point(|zxid| *zxid <= last)];
     let (mut state, journal) = match newest_snapshot(media, rules, usable, &inventory.segments)? {
         Some(found) => found,
-        // A history that replaced another starts with its first snapshot, not with nothing.
+        // A lineage that replaced another starts with its first snapshot, not with nothing.
         None if inventory.floor > SegmentId(0) => {
             return Err(BootError::NotInHistory { wanted: last, last: Zxid::ZERO });
         }
@@ -190,9 +190,9 @@ pub fn rebuild(
         match media.read_segment(*segment, &mut bytes) {
             Ok(()) if *segment >= inventory.floor => refuse_mangled(media, *segment, &bytes)?,
             Ok(()) => {}
-            // Nobody needs what a packed segment of another history holds.
+            // Nobody needs what a packed segment of another lineage holds.
             Err(error) if *segment < inventory.floor && error.kind() == io::ErrorKind::InvalidData => {}
-            // A running server has deleted or recycled it since the listing. It had nothing of this history.
+            // A running server has deleted or recycled it since the listing. It had nothing of this lineage.
             Err(error) if through.is_some() && error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(BootError::io(error)),
         }
@@ -341,7 +341,7 @@ pub fn reload(media: &dyn BootMedia, settings: &Settings, through: Zxid) -> Resu
 
 /// The last state at or below `bound`. No write to the disk may be in flight.
 ///
-/// Errors: [`BootError`], also if what is left of the disk's history begins above `bound`.
+/// Errors: [`BootError`], also if what is left of the disk's lineage begins above `bound`.
 fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Result<State, BootError> {
     let inventory = Inventory::take(media)?;
     Ok(rebuild(media, &inventory, tree_rules(settings), Some(bound), 1, |_, _| {})?.state)
@@ -352,7 +352,7 @@ fn reload_below(media: &dyn BootMedia, settings: &Settings, bound: Zxid) -> Resu
 #[derive(Clone, Debug)]
 pub struct ReloadOrder {
     pub(in crate::replica) what: Reload,
-    /// Where the disk's history ends; `None` if the start could not read it.
+    /// Where the disk's lineage ends; `None` if the start could not read it.
     pub(in crate::replica) last: Option<Zxid>,
     pub(in crate::replica) settings: Settings,
 }
@@ -368,7 +368,7 @@ impl ReloadOrder {
     pub fn read(&self, media: &dyn BootMedia) -> ReloadResult {
         let settings = &self.settings;
         let state = match (self.what, self.last) {
-            // Until there is another history, this server has none.
+            // Until there is another lineage, this server has none.
             (Reload::All, None) => Ok(State::empty(tree_rules(settings))),
             (Reload::All, Some(to)) | (Reload::Through(to), _) => reload(media, settings, to),
             (Reload::Below(bound), _) => reload_below(media, settings, bound),

@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Zxid;
 
 /// The latest committed transactions, without a gap.
 #[derive(Debug)]
-pub struct History {
+pub struct CommittedLog {
     records: VecDeque<(Zxid, Bytes)>,
     /// The last committed transaction, also when none is kept.
     last: Zxid,
@@ -30,7 +30,7 @@ const SEAMS_MAX: usize = 16;
 /// How a learner gets from its last transaction to ours (spec: quorum 8.1).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Plan {
-    /// The learner keeps its whole history. DIFF names `zxid`, and the records above `after` follow.
+    /// The learner keeps its whole lineage. DIFF names `zxid`, and the records above `after` follow.
     Diff {
         zxid: Zxid,
         after: Zxid,
@@ -44,10 +44,10 @@ pub enum Plan {
     Snap,
 }
 
-impl History {
-    /// An empty history of a state at `last`. `count_max`: `commitLogCount`, at least 500.
-    pub fn new(last: Zxid, count_max: usize) -> History {
-        History {
+impl CommittedLog {
+    /// An empty lineage of a state at `last`. `count_max`: `commitLogCount`, at least 500.
+    pub fn new(last: Zxid, count_max: usize) -> CommittedLog {
+        CommittedLog {
             records: VecDeque::new(),
             last,
             seams: VecDeque::new(),
@@ -163,7 +163,7 @@ impl History {
         }
     }
 
-    /// Where a learner's history leaves this one, if it ends with proposals that a later epoch has dropped. A ringkeeper
+    /// Where a learner's lineage leaves this one, if it ends with proposals that a later epoch has dropped. A ringkeeper
     /// can be told to cut there: if it lacks that transaction, it asks for a snapshot.
     #[doc(hidden)]
     pub fn fork_of(&self, peer: Zxid) -> Option<Zxid> {
@@ -183,20 +183,20 @@ impl History {
 mod tests {
     use super::*;
 
-    fn two_epochs() -> History {
-        let mut history = History::new(Zxid::ZERO, 500);
+    fn two_epochs() -> CommittedLog {
+        let mut committed_log = CommittedLog::new(Zxid::ZERO, 500);
         for epoch in 1..=2 {
             for counter in 1..=4 {
-                history.push(Zxid(epoch << 32 | counter), Bytes::from_static(b"txn"));
+                committed_log.push(Zxid(epoch << 32 | counter), Bytes::from_static(b"txn"));
             }
         }
-        history
+        committed_log
     }
 
-    /// The answers of an Apache server with the same history (spec: quorum 8.1, observed).
+    /// The answers of an Apache server with the same lineage (spec: quorum 8.1, observed).
     #[test]
     fn plans_are_apaches() {
-        let history = two_epochs();
+        let committed_log = two_epochs();
         let diff = |after| Plan::Diff { zxid: Zxid(0x2_0000_0004), after: Zxid(after) };
         let cases = [
             (0x2_0000_0004, diff(0x2_0000_0004)),
@@ -213,42 +213,42 @@ mod tests {
             (-1, Plan::Snap),
         ];
         for (peer, plan) in cases {
-            assert_eq!(history.plan(Zxid(peer), false), plan, "{peer:#x}");
+            assert_eq!(committed_log.plan(Zxid(peer), false), plan, "{peer:#x}");
         }
-        assert_eq!(history.plan(Zxid(0x2_0000_0004), true), Plan::Snap);
+        assert_eq!(committed_log.plan(Zxid(0x2_0000_0004), true), Plan::Snap);
     }
 
     #[test]
     fn a_gap_empties_the_cache() {
-        let mut history = two_epochs();
-        history.push(Zxid(0x2_0000_0006), Bytes::new());
-        assert_eq!(history.oldest(), Some(Zxid(0x2_0000_0006)));
-        assert_eq!(history.plan(Zxid(0x2_0000_0004), false), Plan::Older);
-        assert_eq!(history.above(Zxid(0x2_0000_0005)).count(), 1);
+        let mut committed_log = two_epochs();
+        committed_log.push(Zxid(0x2_0000_0006), Bytes::new());
+        assert_eq!(committed_log.oldest(), Some(Zxid(0x2_0000_0006)));
+        assert_eq!(committed_log.plan(Zxid(0x2_0000_0004), false), Plan::Older);
+        assert_eq!(committed_log.above(Zxid(0x2_0000_0005)).count(), 1);
     }
 
     #[test]
     fn an_empty_cache_knows_only_its_end() {
-        let history = History::new(Zxid(0x1_0000_0007), 500);
-        assert!(matches!(history.plan(Zxid(0x1_0000_0007), false), Plan::Diff { .. }));
-        assert_eq!(history.plan(Zxid(0x1_0000_0009), false), Plan::Trunc { to: Zxid(0x1_0000_0007) });
-        assert_eq!(history.plan(Zxid(0x1_0000_0003), false), Plan::Older);
-        assert_eq!(history.plan(Zxid(0x2_0000_0001), false), Plan::Snap);
+        let committed_log = CommittedLog::new(Zxid(0x1_0000_0007), 500);
+        assert!(matches!(committed_log.plan(Zxid(0x1_0000_0007), false), Plan::Diff { .. }));
+        assert_eq!(committed_log.plan(Zxid(0x1_0000_0009), false), Plan::Trunc { to: Zxid(0x1_0000_0007) });
+        assert_eq!(committed_log.plan(Zxid(0x1_0000_0003), false), Plan::Older);
+        assert_eq!(committed_log.plan(Zxid(0x2_0000_0001), false), Plan::Snap);
     }
 
     #[test]
     fn no_learner_is_told_to_cut_at_the_beginning_of_an_epoch() {
-        let history = History::new(Zxid::begin_of(3), 500);
-        assert_eq!(history.plan(Zxid(0x3_0000_0010), false), Plan::Snap);
+        let committed_log = CommittedLog::new(Zxid::begin_of(3), 500);
+        assert_eq!(committed_log.plan(Zxid(0x3_0000_0010), false), Plan::Snap);
     }
 
     #[test]
     fn it_keeps_as_many_as_it_may() {
-        let mut history = History::new(Zxid::ZERO, 500);
+        let mut committed_log = CommittedLog::new(Zxid::ZERO, 500);
         for counter in 1..=600 {
-            history.push(Zxid(counter), Bytes::from_static(b"txn"));
+            committed_log.push(Zxid(counter), Bytes::from_static(b"txn"));
         }
-        assert_eq!((history.oldest(), history.last()), (Some(Zxid(101)), Zxid(600)));
-        assert_eq!(history.above(Zxid(598)).map(|(zxid, _)| zxid.0).collect::<Vec<_>>(), [599, 600]);
+        assert_eq!((committed_log.oldest(), committed_log.last()), (Some(Zxid(101)), Zxid(600)));
+        assert_eq!(committed_log.above(Zxid(598)).map(|(zxid, _)| zxid.0).collect::<Vec<_>>(), [599, 600]);
     }
 }

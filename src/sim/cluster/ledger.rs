@@ -1,5 +1,5 @@
-//! The history of the ensemble: all transactions that any leader has proposed, which of them are committed, and on
-//! which disks they are. Each member may have a part of it, but none may have another history.
+//! The ledger of a run: all transactions that any leader has proposed, which of them are committed, and on
+//! which disks they are. Each member may have a part of it, but none may have another lineage.
 //!
 //! Proposals form a tree: each has one proposal before it, and within an epoch this is the one with the zxid before.
 //! The committed transactions are one path from the root, which only grows (invariants 20, 21, 26, 29, 30, 32). Each
@@ -34,19 +34,19 @@ struct Proposal {
 pub struct Reign {
     pub member: usize,
     pub life: u32,
-    /// The last zxid of its initial history.
-    pub history: i64,
+    /// The last zxid of its initial lineage.
+    pub ledger: i64,
     /// The last committed zxid at that moment.
     pub committed: i64,
     /// When it began, in microseconds of the simulated time.
     pub since: u64,
-    /// A quorum has taken over its history.
+    /// A quorum has taken over its lineage.
     pub established: bool,
     /// The members that have taken it over, one bit each, with the leader.
     pub supporters: u64,
 }
 
-pub struct History {
+pub struct Ledger {
     proposals: BTreeMap<i64, Proposal>,
     /// By epoch: the last zxid before its first transaction.
     roots: BTreeMap<Epoch, i64>,
@@ -63,9 +63,9 @@ pub struct History {
     pub(super) identity: Option<EnsembleId>,
 }
 
-impl History {
-    pub fn new(commits: Commits, quorum_rule: impl Into<QuorumRule>) -> History {
-        History {
+impl Ledger {
+    pub fn new(commits: Commits, quorum_rule: impl Into<QuorumRule>) -> Ledger {
+        Ledger {
             proposals: BTreeMap::new(),
             roots: BTreeMap::new(),
             reigns: BTreeMap::new(),
@@ -96,14 +96,14 @@ impl History {
         self.proposals.len()
     }
 
-    /// The transaction that a zxid means. A zxid with counter 0 means the end of its epoch's initial history.
+    /// The transaction that a zxid means. A zxid with counter 0 means the end of its epoch's initial lineage.
     pub fn place(&self, zxid: i64) -> i64 {
         if zxid as u32 != 0 || zxid <= 0 {
             return zxid.max(0);
         }
         let epoch = epoch_of(zxid);
         match (self.reigns.get(&epoch), self.roots.get(&epoch)) {
-            (Some(reign), _) => reign.history,
+            (Some(reign), _) => reign.ledger,
             (None, Some(root)) => *root,
             (None, None) => zxid,
         }
@@ -113,17 +113,17 @@ impl History {
         if zxid as u32 > 1 { zxid - 1 } else { self.roots.get(&epoch_of(zxid)).copied().unwrap_or(0) }
     }
 
-    /// Whether a history that ends at `end` contains `zxid`.
+    /// Whether a lineage that ends at `end` contains `zxid`.
     pub fn holds(&self, end: i64, zxid: i64) -> bool {
         let (mut end, zxid) = (self.place(end), self.place(zxid));
-        // Goes back epoch by epoch, because within an epoch there is only one history.
+        // Goes back epoch by epoch, because within an epoch there is only one lineage.
         while epoch_of(end) > epoch_of(zxid) {
             end = self.before(epoch_of(end).begin().0 + 1);
         }
         epoch_of(end) == epoch_of(zxid) && end >= zxid
     }
 
-    /// The last committed transaction of the history that ends at `end`.
+    /// The last committed transaction of the lineage that ends at `end`.
     pub fn committed_part(&self, end: i64) -> i64 {
         let mut zxid = self.place(end);
         while !self.holds(self.committed, zxid) {
@@ -132,7 +132,7 @@ impl History {
         zxid
     }
 
-    /// The lists of servers in the history that ends at `end`, with their zxids, newest first.
+    /// The lists of servers in the lineage that ends at `end`, with their zxids, newest first.
     pub fn lists_in(&self, end: i64) -> impl Iterator<Item = (i64, &QuorumRule)> {
         self.quorum_rules.iter().rev().filter(move |(zxid, _)| self.holds(end, **zxid)).map(|(zxid, it)| (*zxid, it))
     }
@@ -143,7 +143,7 @@ impl History {
         self.quorum_rules.range(first..).map(|(_, quorum_rule)| quorum_rule)
     }
 
-    /// Whether these members decide about the history that ends at `end`: they are a quorum of its last committed list,
+    /// Whether these members decide about the lineage that ends at `end`: they are a quorum of its last committed list,
     /// and of a later one (invariant 36).
     fn is_quorum(&self, end: i64, members: u64) -> bool {
         let open = self.lists_in(end).take_while(|(zxid, _)| !self.holds(self.committed, *zxid)).count();
@@ -191,7 +191,7 @@ impl History {
             ));
         }
         let first_of_reign = self.reigns.get(&epoch).filter(|_| zxid as u32 == 1);
-        if let Some(reign) = first_of_reign.filter(|reign| reign.history != last) {
+        if let Some(reign) = first_of_reign.filter(|reign| reign.ledger != last) {
             return Err(format!("{zxid:#x} is proposed behind {last:#x}, but {reign:?} (invariant 27)"));
         }
         let entry = txn::decode(body).map_err(|error| format!("{zxid:#x} cannot be read: {error}"))?;
@@ -231,7 +231,7 @@ impl History {
         self.proposals.split_off(&(zxid + 1));
     }
 
-    /// The disk of `member` has a history that ends at `zxid`.
+    /// The disk of `member` has a lineage that ends at `zxid`.
     pub fn on_durable(&mut self, member: usize, zxid: i64) {
         let mut zxid = self.place(zxid);
         while let Some(proposal) = self.proposals.get_mut(&zxid) {
@@ -251,17 +251,17 @@ impl History {
                 false => Err(format!("two leaders of epoch {:#x}: {known:?} and {reign:?} (invariant 23)", epoch.0)),
             };
         }
-        if epoch_of(reign.history) >= epoch {
-            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.history));
+        if epoch_of(reign.ledger) >= epoch {
+            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.ledger));
         }
         // A leader may be late, because the others have gone on without it. It cannot know what later epochs have
         // committed.
         let committed = self.reigns.range(epoch..).map(|(_, later)| later.committed).fold(self.committed, i64::min);
-        if !self.holds(reign.history, committed) {
+        if !self.holds(reign.ledger, committed) {
             return Err(format!(
-                "member {} leads epoch {:#x} with a history that ends at {:#x} and lacks {committed:#x}, which is \
+                "member {} leads epoch {:#x} with a ledger that ends at {:#x} and lacks {committed:#x}, which is \
                  committed (invariant 26)",
-                reign.member, epoch.0, reign.history
+                reign.member, epoch.0, reign.ledger
             ));
         }
         self.reigns.insert(epoch, Reign { committed, ..reign });
@@ -276,17 +276,17 @@ impl History {
         }
     }
 
-    /// The leader of `epoch` begins to serve. A quorum must have taken over its history (invariant 23).
+    /// The leader of `epoch` begins to serve. A quorum must have taken over its lineage (invariant 23).
     pub fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, String> {
         let Some(reign) = self.reigns.get(&epoch).copied() else {
             return Err(format!("epoch {:#x} is established without a NEWLEADER (invariant 28)", epoch.0));
         };
-        if !self.is_quorum(reign.history, reign.supporters) {
+        if !self.is_quorum(reign.ledger, reign.supporters) {
             return Err(format!("{reign:?} of epoch {:#x} is established without a quorum (invariant 23)", epoch.0));
         }
         self.reigns.insert(epoch, Reign { established: true, ..reign });
-        let (history, who) = (reign.history, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
-        self.on_claim(&who, history)
+        let (ledger, who) = (reign.ledger, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
+        self.on_claim(&who, ledger)
     }
 
     /// A member treats everything up to `zxid` as committed. Returns the expired sessions whose end is committed with
@@ -362,61 +362,59 @@ mod tests {
         bytes
     }
 
-    fn reign(member: usize, history: i64) -> Reign {
-        Reign { member, life: 1, history, committed: 0, since: 0, established: false, supporters: 1 << member }
+    fn reign(member: usize, ledger: i64) -> Reign {
+        Reign { member, life: 1, ledger, committed: 0, since: 0, established: false, supporters: 1 << member }
     }
 
     const E1: i64 = 1 << 32;
     const E2: i64 = 2 << 32;
 
-    fn three() -> History {
-        let mut history = History::new(Commits::new(), 0b111);
-        history.on_new_leader(Epoch(1), reign(0, 0)).unwrap();
+    fn three() -> Ledger {
+        let mut ledger = Ledger::new(Commits::new(), 0b111);
+        ledger.on_new_leader(Epoch(1), reign(0, 0)).unwrap();
         for counter in 1..=3 {
-            assert_eq!(history.on_proposal(0, E1 + counter - 1, E1 + counter, &body(E1 + counter, counter)), Ok(true));
-            history.on_durable(0, E1 + counter);
+            assert_eq!(ledger.on_proposal(0, E1 + counter - 1, E1 + counter, &body(E1 + counter, counter)), Ok(true));
+            ledger.on_durable(0, E1 + counter);
         }
-        history
+        ledger
     }
 
     #[test]
     fn what_no_quorum_holds_is_not_committed() {
-        let mut history = three();
-        assert!(history.on_claim("test", E1 + 1).is_err_and(|why| why.contains("invariant 33")));
-        history.on_durable(1, E1 + 2);
-        assert!(history.on_claim("test", E1 + 2).is_ok_and(|expired| expired.is_empty()));
-        assert_eq!(history.committed(), E1 + 2);
-        assert!(history.on_claim("test", E1 + 9).is_err_and(|why| why.contains("nobody proposed")));
+        let mut ledger = three();
+        assert!(ledger.on_claim("test", E1 + 1).is_err_and(|why| why.contains("invariant 33")));
+        ledger.on_durable(1, E1 + 2);
+        assert!(ledger.on_claim("test", E1 + 2).is_ok_and(|expired| expired.is_empty()));
+        assert_eq!(ledger.committed(), E1 + 2);
+        assert!(ledger.on_claim("test", E1 + 9).is_err_and(|why| why.contains("nobody proposed")));
     }
 
     #[test]
     fn an_epoch_has_one_leader_and_it_has_all_that_is_committed() {
-        let mut history = three();
-        history.on_durable(1, E1 + 2);
-        history.on_claim("test", E1 + 2).unwrap();
-        assert!(history.on_new_leader(Epoch(1), reign(1, 0)).is_err_and(|why| why.contains("invariant 23")));
-        assert!(history.on_new_leader(Epoch(2), reign(1, E1 + 1)).is_err_and(|why| why.contains("invariant 26")));
-        history.on_new_leader(Epoch(2), reign(1, E1 + 2)).unwrap();
-        assert_eq!(history.on_proposal(1, E2, E2 + 1, &body(E2 + 1, 9)), Ok(true));
-        assert!(history.holds(E2 + 1, E1 + 2) && !history.holds(E2 + 1, E1 + 3) && history.holds(E2, E1 + 2));
+        let mut ledger = three();
+        ledger.on_durable(1, E1 + 2);
+        ledger.on_claim("test", E1 + 2).unwrap();
+        assert!(ledger.on_new_leader(Epoch(1), reign(1, 0)).is_err_and(|why| why.contains("invariant 23")));
+        assert!(ledger.on_new_leader(Epoch(2), reign(1, E1 + 1)).is_err_and(|why| why.contains("invariant 26")));
+        ledger.on_new_leader(Epoch(2), reign(1, E1 + 2)).unwrap();
+        assert_eq!(ledger.on_proposal(1, E2, E2 + 1, &body(E2 + 1, 9)), Ok(true));
+        assert!(ledger.holds(E2 + 1, E1 + 2) && !ledger.holds(E2 + 1, E1 + 3) && ledger.holds(E2, E1 + 2));
         // The last transactions of the old epoch were not taken over, so they must not be committed later.
-        (0..3).for_each(|member| history.on_durable(member, E2 + 1));
-        history.on_claim("test", E2 + 1).unwrap();
-        history.on_durable(2, E1 + 3);
-        assert!(history.on_claim("old leader", E1 + 3).is_err_and(|why| why.contains("invariants 29, 30")));
+        (0..3).for_each(|member| ledger.on_durable(member, E2 + 1));
+        ledger.on_claim("test", E2 + 1).unwrap();
+        ledger.on_durable(2, E1 + 3);
+        assert!(ledger.on_claim("old leader", E1 + 3).is_err_and(|why| why.contains("invariants 29, 30")));
     }
 
     #[test]
     fn a_zxid_has_one_content_and_one_place() {
-        let mut history = three();
-        assert_eq!(history.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 1)), Ok(false));
-        assert!(history.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.contains("invariant 20")));
-        assert!(history.on_proposal(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.contains("invariant 27")));
+        let mut ledger = three();
+        assert_eq!(ledger.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 1)), Ok(false));
+        assert!(ledger.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.contains("invariant 20")));
+        assert!(ledger.on_proposal(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.contains("invariant 27")));
+        assert!(ledger.on_proposal(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.contains("invariant 21")));
         assert!(
-            history.on_proposal(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.contains("invariant 21"))
-        );
-        assert!(
-            history.on_proposal(1, E1 + 3, E1 + 4, &body(E1 + 4, 5)).is_err_and(|why| why.contains("never proposed"))
+            ledger.on_proposal(1, E1 + 3, E1 + 4, &body(E1 + 4, 5)).is_err_and(|why| why.contains("never proposed"))
         );
     }
 }

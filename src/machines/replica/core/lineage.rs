@@ -1,4 +1,4 @@
-//! How the history in memory and the one on disk relate, and how a new history replaces the old after TRUNC, SNAP, or
+//! How the lineage in memory and the one on disk relate, and how a new lineage replaces the old after TRUNC, SNAP, or
 //! damage (ZK: Learner.syncWithLeader).
 //!
 //! ```text
@@ -10,7 +10,7 @@
 //! - *Apart*: memory is the new state, the disk knows nothing of it, and nothing is logged.
 //! - *Writing*: a snapshot of that state goes to disk piece by piece, with the new journal's first segment as its
 //!   floor. The journal begins anew behind it, but writes nothing yet.
-//! - *Named*: the snapshot is renamed. Before the rename a boot finds the old history, after it the new one, and never
+//! - *Named*: the snapshot is renamed. Before the rename a boot finds the old lineage, after it the new one, and never
 //!   a mixture. The old files are removed, in any order, once the first batch behind the snapshot has landed: a marker,
 //!   or the records that were logged meanwhile.
 //!
@@ -26,9 +26,9 @@ use super::storage::{DiskHandler, Storage};
 use crate::replica::recovery::{ProgressNote, ReloadOrder, State};
 use crate::replica::{Effects, Reload, Settings};
 
-/// How the history in memory and the one on disk relate.
+/// How the lineage in memory and the one on disk relate.
 #[derive(Default, Debug)]
-pub enum HistoryState {
+pub enum LineageState {
     /// The disk has what memory has, or will when the journal's queue is written.
     #[default]
     Same,
@@ -40,18 +40,18 @@ pub enum HistoryState {
     Named(Replaced),
 }
 
-/// The history on disk that another one replaces.
+/// The lineage on disk that another one replaces.
 #[derive(Debug)]
 pub struct Replaced {
-    /// The zxid at which the new history begins.
+    /// The zxid at which the new lineage begins.
     by: Zxid,
-    /// The epoch that the new history's first snapshot vouches for.
+    /// The epoch that the new lineage's first snapshot vouches for.
     epoch: Epoch,
     snapshots: Vec<Zxid>,
     segments: Vec<SegmentId>,
 }
 
-/// Files of a history that could not be read. They are never deleted, only set aside once there is a new history.
+/// Files of a lineage that could not be read. They are never deleted, only set aside once there is a new lineage.
 pub struct Unreadable {
     pub segments: Vec<SegmentId>,
     pub snapshots: Vec<Zxid>,
@@ -59,14 +59,14 @@ pub struct Unreadable {
     pub due: ProgressNote,
 }
 
-impl HistoryState {
+impl LineageState {
     pub fn is_same(&self) -> bool {
-        matches!(self, HistoryState::Same)
+        matches!(self, LineageState::Same)
     }
 
-    /// Whether another history is on its way to disk.
+    /// Whether another lineage is on its way to disk.
     pub fn is_publishing(&self) -> bool {
-        matches!(self, HistoryState::Writing(_) | HistoryState::Named(_))
+        matches!(self, LineageState::Writing(_) | LineageState::Named(_))
     }
 }
 
@@ -74,11 +74,11 @@ impl Storage {
     /// Asks the driver for a state that is on disk.
     pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
         assert!(
-            matches!(self.past, HistoryState::Same | HistoryState::Apart),
+            matches!(self.lineage, LineageState::Same | LineageState::Apart),
             "the disk is read again while it is {:?}",
-            self.past
+            self.lineage
         );
-        self.past = HistoryState::Reading;
+        self.lineage = LineageState::Reading;
         out.reload = Some(what);
     }
 
@@ -88,57 +88,57 @@ impl Storage {
         ReloadOrder { what, last, settings: settings.clone() }
     }
 
-    /// A synchronization broke off and left memory with half of a new history. Memory is read again from disk.
+    /// A synchronization broke off and left memory with half of a new lineage. Memory is read again from disk.
     pub fn reload_if_apart(&mut self, out: &mut Effects) {
-        if matches!(self.past, HistoryState::Apart) {
+        if matches!(self.lineage, LineageState::Apart) {
             self.request_reload(Reload::All, out);
         }
     }
 
-    /// To be called right before [`DiskHandler::publish`], if the new history takes away something that the one on disk has.
-    pub fn set_history_aside(&self, out: &mut Effects) {
+    /// To be called right before [`DiskHandler::publish`], if the new lineage takes away something that the one on disk has.
+    pub fn set_lineage_aside(&self, out: &mut Effects) {
         if !self.is_damaged() {
             out.disk.push(DiskEffect::SetAsideHistory { below: self.journal.next_floor() });
         }
     }
 
-    /// The history on disk.
+    /// The lineage on disk.
     pub(super) fn reach(&self) -> Reach {
         Reach { journal: self.journal.identity(), floor: self.journal.floor(), through: self.journal.last_durable() }
     }
 
     /// The snapshot of `zxid` has been renamed to its final name.
     pub(super) fn on_named(&mut self, zxid: Zxid) {
-        self.past = match std::mem::take(&mut self.past) {
-            HistoryState::Writing(mut replaced) => {
-                assert_eq!(replaced.by, zxid, "the only snapshot under way while a history is replaced");
+        self.lineage = match std::mem::take(&mut self.lineage) {
+            LineageState::Writing(mut replaced) => {
+                assert_eq!(replaced.by, zxid, "the only snapshot under way while a lineage is replaced");
                 replaced.segments = self.journal.publish();
                 replaced.snapshots.retain(|old| *old != zxid); // Replaced under its name.
-                HistoryState::Named(replaced)
+                LineageState::Named(replaced)
             }
-            past => past,
+            other => other,
         };
     }
 
-    /// Drops the snapshot of `zxid`, which belongs to the replaced history and got its name too late. False if no
-    /// history is being replaced.
+    /// Drops the snapshot of `zxid`, which belongs to the replaced lineage and got its name too late. False if no
+    /// lineage is being replaced.
     pub(super) fn supersede(&mut self, zxid: Zxid) -> bool {
-        let (HistoryState::Writing(replaced) | HistoryState::Named(replaced)) = &mut self.past else { return false };
+        let (LineageState::Writing(replaced) | LineageState::Named(replaced)) = &mut self.lineage else { return false };
         replaced.snapshots.push(zxid);
         true
     }
 
-    /// Call when a batch has landed. The first batch behind the snapshot of a new history completes the replacement:
-    /// the files of the old history are removed, and the new currentEpoch is returned.
+    /// Call when a batch has landed. The first batch behind the snapshot of a new lineage completes the replacement:
+    /// the files of the old lineage are removed, and the new currentEpoch is returned.
     pub fn finish_replacement(&mut self, out: &mut Effects) -> Option<i64> {
-        let replaced = match std::mem::take(&mut self.past) {
-            HistoryState::Named(replaced) => replaced,
-            past => {
-                self.past = past;
+        let replaced = match std::mem::take(&mut self.lineage) {
+            LineageState::Named(replaced) => replaced,
+            other => {
+                self.lineage = other;
                 return None;
             }
         };
-        tracing::info!(zxid = %replaced.by, "this server's history was replaced");
+        tracing::info!(zxid = %replaced.by, "this server's data was replaced");
         out.disk.extend(replaced.snapshots.into_iter().map(DiskEffect::DeleteSnapshot));
         for segment in replaced.segments {
             out.disk.extend(self.journal.recycle(segment).map(DiskEffect::DeleteSegment));
@@ -169,19 +169,19 @@ impl Core {
     /// Replaces the state in memory with one that was read from the disk.
     pub fn restore(&mut self, state: State, out: &mut Effects) {
         assert!(
-            !self.storage.past.is_publishing() && self.storage.journal.is_idle(),
+            !self.storage.lineage.is_publishing() && self.storage.journal.is_idle(),
             "a state is restored while records are on their way"
         );
         self.adopt_state(state, out);
-        self.storage.past = HistoryState::Same;
+        self.storage.lineage = LineageState::Same;
     }
 
     /// Replaces the state in memory with one that the disk does not have. Entries that waited for a commit are dropped.
     /// The caller must give the shards the new tree.
     pub fn replace(&mut self, state: State, out: &mut Effects) {
-        assert!(!self.storage.past.is_publishing(), "a history is replaced while another is on its way");
+        assert!(!self.storage.lineage.is_publishing(), "a lineage is replaced while another is on its way");
         self.adopt_state(state, out);
-        self.storage.past = HistoryState::Apart;
+        self.storage.lineage = LineageState::Apart;
     }
 
     fn adopt_state(&mut self, state: State, out: &mut Effects) {
@@ -189,7 +189,7 @@ impl Core {
         self.sessions.adopt(&state, self.settings.tick_ms);
         self.zxids.proposed = state.zxid;
         self.zxids.committed = state.zxid;
-        self.storage.histories += 1;
+        self.storage.replacements += 1;
         self.storage.snapshots.space.wanted = None;
         self.waiting.clear();
         self.telemetry.forget_digests();
@@ -208,16 +208,16 @@ impl Core {
 }
 
 impl DiskHandler<'_> {
-    /// Writes the history in memory to disk. `epoch`: the newest one whose initial history it has. Entries that wait
+    /// Writes the lineage in memory to disk. `epoch`: the newest one whose initial lineage it has. Entries that wait
     /// for a commit go on waiting.
     ///
     /// # Panics
-    /// Unless the disk knows nothing of that history, and nothing is on its way to it.
+    /// Unless the disk knows nothing of that lineage, and nothing is on its way to it.
     pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         assert!(
-            matches!(self.storage.past, HistoryState::Apart),
-            "a history is published that is {:?}",
-            self.storage.past
+            matches!(self.storage.lineage, LineageState::Apart),
+            "a lineage is published that is {:?}",
+            self.storage.lineage
         );
         self.give_up_snapshot(out);
         let (by, epoch) = (self.zxids.proposed, Epoch(epoch));
@@ -227,12 +227,12 @@ impl DiskHandler<'_> {
         }
         self.storage.succession = Some(Succession { floor: self.storage.journal.restart(by), earlier: None });
         let snapshots = self.storage.snapshots.forget_kept();
-        self.storage.past = HistoryState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
+        self.storage.lineage = LineageState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
         self.start_snapshot(epoch, now, out);
         self.write_next(now, out);
     }
 
-    /// As [`DiskHandler::publish`], for a history that has all committed transactions of the one on disk. These stay readable.
+    /// As [`DiskHandler::publish`], for a lineage that has all committed transactions of the one on disk. These stay readable.
     pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let earlier = self.storage.reach();
         self.publish(epoch, now, out);
@@ -242,21 +242,21 @@ impl DiskHandler<'_> {
         }
     }
 
-    /// Called when the leader whose history is being written has gone. Before the new snapshot is renamed, the disk
-    /// keeps the old history, and memory has to be read again. After the rename the new history counts, and the server
+    /// Called when the leader whose lineage is being written has gone. Before the new snapshot is renamed, the disk
+    /// keeps the old lineage, and memory has to be read again. After the rename the new lineage counts, and the server
     /// waits until it is complete.
     pub fn give_up_publishing(&mut self, out: &mut Effects) {
         if self.storage.snapshots.is_closing() {
             return;
         }
-        self.storage.past = match std::mem::take(&mut self.storage.past) {
-            HistoryState::Writing(replaced) => {
+        self.storage.lineage = match std::mem::take(&mut self.storage.lineage) {
+            LineageState::Writing(replaced) => {
                 self.give_up_snapshot(out);
                 self.storage.journal.go_back();
                 self.storage.snapshots.keep(replaced.snapshots);
-                HistoryState::Apart
+                LineageState::Apart
             }
-            past => past,
+            other => other,
         };
     }
 }

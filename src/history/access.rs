@@ -1,4 +1,4 @@
-//! Who may see the past. A znode of then is shown to somebody who could read it then, and can read it now.
+//! Who may see the past. An earlier version of a znode is shown to somebody who could read it then, and can read it now.
 //!
 //! For a znode that is gone, "now" is the last ACL that it was given, and the ACL of its nearest ancestor that exists.
 //! So closing a znode closes its past, and closing a folder that of its deleted children, for as long as it exists.
@@ -64,7 +64,7 @@ struct Rights {
 
 /// The rights of today, for some paths.
 #[derive(Default)]
-struct Today<'a> {
+struct CurrentRights<'a> {
     present: BTreeMap<&'a str, (Present, Rights)>,
     /// The last setACL of each znode that has had the path, since the oldest moment in question.
     given: BTreeMap<&'a str, Vec<(Zxid, Rights)>>,
@@ -72,7 +72,7 @@ struct Today<'a> {
     crossed: BTreeMap<&'a str, Vec<(Stretch, Rights)>>,
 }
 
-impl Today<'_> {
+impl CurrentRights<'_> {
     fn rights(&self, path: &str, then: Zxid) -> Rights {
         let (present, now) = &self.present[path];
         // A later namesake must not open the past of the znode that is gone.
@@ -84,7 +84,7 @@ impl Today<'_> {
     }
 }
 
-pub(crate) struct Sight<'a> {
+pub(crate) struct AccessFilter<'a> {
     pub timeline: &'a Timeline<'a>,
     pub asker: &'a dyn Asker,
 }
@@ -92,7 +92,7 @@ pub(crate) struct Sight<'a> {
 /// For each path, whether the asker could read it from these zxids on.
 type Readable<'a> = BTreeMap<&'a str, Vec<(Zxid, bool)>>;
 
-impl Sight<'_> {
+impl AccessFilter<'_> {
     fn rights(&self, acl: &[Acl]) -> Rights {
         Rights { reads: self.asker.may(acl, Perms::READ), admins: self.asker.may(acl, Perms::ADMIN) }
     }
@@ -109,22 +109,27 @@ impl Sight<'_> {
     }
 
     /// For the znodes that had these paths, at or below `top`, at any moment from `oldest` to `newest`.
-    fn today<'p>(&self, paths: &[&'p str], top: &str, (oldest, newest): (Zxid, Zxid)) -> Result<Today<'p>, Error> {
-        let mut today = Today::default();
+    fn current<'p>(
+        &self,
+        paths: &[&'p str],
+        top: &str,
+        (oldest, newest): (Zxid, Zxid),
+    ) -> Result<CurrentRights<'p>, Error> {
+        let mut current = CurrentRights::default();
         for (path, present) in self.present(paths)? {
             self.timeline.source.go_on()?;
             if !present.was_there_at(oldest) {
-                today.given.insert(path, Vec::new());
+                current.given.insert(path, Vec::new());
             }
             let rights = self.rights(&present.acl);
-            today.present.insert(path, (present, rights));
+            current.present.insert(path, (present, rights));
         }
-        if today.given.is_empty() {
-            return Ok(today);
+        if current.given.is_empty() {
+            return Ok(current);
         }
         let (mut after, mut deleted) = (oldest, BTreeMap::new());
         for gap in self.timeline.skipped().filter(|gap| gap.through > oldest) {
-            self.follow_acls(&mut today, (after, gap.after))?;
+            self.follow_acls(&mut current, (after, gap.after))?;
             // A list of changes may begin with the deletion.
             let from =
                 if after == oldest { Zxid(oldest.0 - 1).max(self.timeline.resumed_before(oldest)) } else { after };
@@ -132,7 +137,7 @@ impl Sight<'_> {
                 (from, gap.after),
                 Key::subtree(top).as_deref(),
                 &mut |Entry { header, txn, .. }| {
-                    each_write(txn, &mut |write| match (today.given.get_key_value(write.path), write.txn) {
+                    each_write(txn, &mut |write| match (current.given.get_key_value(write.path), write.txn) {
                         (Some((path, _)), Txn::Delete { .. } | Txn::CloseSession { .. }) => {
                             _ = deleted.insert(*path, header.zxid)
                         }
@@ -144,19 +149,20 @@ impl Sight<'_> {
                     });
                 },
             )?;
-            self.cross(&mut today, &gap, |path| deleted.get(path).copied().unwrap_or(Zxid::NONE), newest)?;
+            self.cross(&mut current, &gap, |path| deleted.get(path).copied().unwrap_or(Zxid::NONE), newest)?;
             after = gap.through;
         }
-        self.follow_acls(&mut today, (after, self.timeline.source.through))?;
-        Ok(today)
+        self.follow_acls(&mut current, (after, self.timeline.source.through))?;
+        Ok(current)
     }
 
-    fn follow_acls(&self, today: &mut Today<'_>, (after, through): (Zxid, Zxid)) -> Result<(), Error> {
+    fn follow_acls(&self, current: &mut CurrentRights<'_>, (after, through): (Zxid, Zxid)) -> Result<(), Error> {
         self.timeline.scan((after, through), Some(&[Key::ACLS]), &mut |Entry { header, txn, .. }| {
             each_write(txn, &mut |write| {
-                if let (Txn::SetAcl { acl, version, .. }, Some(given)) = (write.txn, today.given.get_mut(write.path)) {
+                if let (Txn::SetAcl { acl, version, .. }, Some(given)) = (write.txn, current.given.get_mut(write.path))
+                {
                     // Those of the living znode do not count. Each znode numbers its own from 1.
-                    if today.present[write.path].0.czxid.is_none_or(|czxid| header.zxid <= czxid) {
+                    if current.present[write.path].0.czxid.is_none_or(|czxid| header.zxid <= czxid) {
                         given.pop_if(|(zxid, _)| *version != 1 && *zxid > after);
                         given.push((header.zxid, self.rights(acl)));
                     }
@@ -169,12 +175,12 @@ impl Sight<'_> {
     /// `deleted`: the last deletion of a path before the gap.
     fn cross<'p>(
         &self,
-        today: &mut Today<'p>,
+        current: &mut CurrentRights<'p>,
         gap: &Gap,
         deleted: impl Fn(&str) -> Zxid,
         newest: Zxid,
     ) -> Result<(), Error> {
-        let living = BTreeSet::from_iter(today.given.keys().copied().filter(|path| deleted(path) < newest));
+        let living = BTreeSet::from_iter(current.given.keys().copied().filter(|path| deleted(path) < newest));
         let mut survivors = BTreeMap::new();
         if let Some(next) = self.timeline.snapshots.iter().find(|zxid| **zxid >= gap.through && !living.is_empty()) {
             let (zxid, found) = self.timeline.base(*next, |found: &mut BTreeMap<&'p str, Rights>, node, acl| {
@@ -186,7 +192,7 @@ impl Sight<'_> {
         for path in living {
             let rights = survivors.get(path).copied().unwrap_or(Rights { reads: false, admins: false });
             if !(rights.reads && rights.admins) {
-                today
+                current
                     .crossed
                     .entry(path)
                     .or_default()
@@ -216,11 +222,11 @@ impl Sight<'_> {
     ) -> Result<Vec<String>, Error> {
         closed.retain(|parent| znodes.first().is_none_or(|first| first.path < format!("{parent}0")));
         let paths = Vec::from_iter(znodes.iter().map(|znode| znode.path.clone()));
-        let today = self.today(&Vec::from_iter(paths.iter().map(String::as_str)), top, (zxid, zxid))?;
+        let current = self.current(&Vec::from_iter(paths.iter().map(String::as_str)), top, (zxid, zxid))?;
         let mut hidden = Vec::new();
         for (znode, path) in std::mem::take(znodes).into_iter().zip(&paths) {
             self.timeline.source.go_on()?;
-            let (then, now) = (self.rights(&znode.acl), today.rights(path, zxid));
+            let (then, now) = (self.rights(&znode.acl), current.rights(path, zxid));
             let is_below_hidden = path::parent(path).is_some_and(|parent| closed.contains(parent));
             if is_below_hidden || !(then.reads && now.reads) {
                 closed.extend((znode.stat.num_children > 0).then(|| path.clone()));
@@ -241,7 +247,7 @@ impl Sight<'_> {
         let (Some(newest), Some(oldest)) = (changes.first(), changes.last()) else { return Ok(()) };
         let (newest, oldest) = (newest.zxid, oldest.zxid);
         let paths = Vec::from_iter(BTreeSet::from_iter(changes.iter().flat_map(|change| guards(&change.path, top))));
-        let today = self.today(&paths, top, (oldest, newest))?;
+        let current = self.current(&paths, top, (oldest, newest))?;
         // Most znodes never get another ACL. Then the living one tells it, and no snapshot is read.
         // But a multi may have deleted a namesake before it created that one.
         let deleted = changes.iter().filter(|change| change.op == "delete");
@@ -249,7 +255,7 @@ impl Sight<'_> {
         // A gap may hide a restore, which brings back a znode that had been deleted.
         let resumed = self.timeline.resumed_before(self.timeline.source.through);
         let is_settled = |path: &str, zxid| {
-            let (present, _) = &today.present[path];
+            let (present, _) = &current.present[path];
             present.has_first_acl
                 && present.was_there_at(zxid)
                 && !(zxid < resumed && mark("a restore may have replaced the znode"))
@@ -261,7 +267,7 @@ impl Sight<'_> {
         let is_shown = |change: &Change| {
             guards(&change.path, top).all(|path| {
                 let is_new = change.op == "create" && path == change.path;
-                today.rights(path, change.zxid).reads
+                current.rights(path, change.zxid).reads
                     && (is_settled(path, change.zxid) || was_readable(&readable[path], change.zxid, is_new))
             })
         };
