@@ -1,6 +1,6 @@
 //! The handlers of a shard. Each borrows the parts that one kind of work needs, for the length of one call.
 //!
-//! A handler reaches only the handlers listed with it here, and never the input of a connection.
+//! A handler reaches only the handlers listed with it here, so none can take a connection's next request.
 
 use super::changes::EventBuffers;
 use super::clients::Clients;

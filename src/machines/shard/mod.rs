@@ -2,15 +2,18 @@
 //! Lives on: every shard core.
 //!
 //! ```text
-//!   bytes -> input.rs  (words, handshake, frames)  -> serve.rs (reads, watches: answered here)
+//!   bytes -> input.rs  (frames)                    -> handshake.rs, words.rs, auth.rs, sasl.rs
+//!                                                  -> serve.rs (reads, watches: answered here)
 //!                                                  -> burst.rs (the same for plain reads, many at a time)
 //!                                                  -> large_reads.rs, lending.rs (many children, long values)
 //!                                                  -> wider_reads.rs, pages.rs (multiRead, and lists beyond ZooKeeper's)
 //!                                                     reading.rs, later_events.rs, long_reply.rs (their slices)
 //!                                                  -> oversized.rs (requests above jute.maxbuffer)
 //!                                                  -> Submit   (writes, sync: to the replica)
-//!   mail  -> commit.rs (absorb, fire watches, answer, then the requests that waited behind the answer)
+//!   mail  -> commit.rs (changes.rs, then the answer, then the requests that waited behind the answer)
 //! ```
+//!
+//! `handlers.rs` shows which parts of the shard each kind of work may touch.
 //!
 //! A connection's requests are answered in their order. A read behind a write waits in the connection's queue, still
 //! encoded. It is served when the answer to the write has been written. A write behind a write is submitted at once,

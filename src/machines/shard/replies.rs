@@ -78,7 +78,7 @@ impl ReplyHandler<'_> {
     }
 
     /// As [`ReplyHandler::finish_request`], for an answer of the replica. The shard's own metrics get the answers of a batch
-    /// in runs, the last with [`Counters::count_replicated`].
+    /// in runs, the last with `Counters::count_replicated`.
     #[inline(always)]
     pub fn finish_replicated(
         &mut self,

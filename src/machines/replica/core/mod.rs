@@ -3,7 +3,7 @@
 //!
 //! The tree here runs ahead: a transaction is applied the moment it is proposed, so the next request is validated
 //! against it without an overlay of pending changes. Shards and clients see only the committed stream: every proposal
-//! waits in [`ReleaseQueue`] until the journal hands out the [`Durable`] that covers it, or, in an ensemble, until a
+//! waits in [`ReleaseQueue`] until the journal hands out the `Durable` that covers it, or, in an ensemble, until a
 //! quorum of members has it. Should the disk fail, the tree that ran ahead dies with the server and is rebuilt from
 //! what is durable.
 //!
@@ -66,7 +66,7 @@ use crate::replica::Settings;
 /// How often the driver calls `on_tick`, in milliseconds.
 pub const TICK_MS: u64 = 50;
 
-/// Orders writes and answers them. The parts own their state, and [`DiskHandler`] does the work on files.
+/// Orders writes and answers them. The parts own their state, and `DiskHandler` does the work on files.
 /// Lives on: the replication core.
 pub struct Core {
     pub settings: Settings,

@@ -46,7 +46,7 @@ pub(super) struct Clients {
     pub fault_log: Throttle,
     /// The slot at which the next part of the idle check starts.
     sweep_at: u32,
-    /// The empty output that [`Shard::output`] returns if the connection is gone.
+    /// The empty output that [`Clients::output`] returns if the connection is gone.
     no_output: Vec<u8>,
     shard: ShardId,
     uses_kerberos: bool,
