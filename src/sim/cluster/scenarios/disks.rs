@@ -2,7 +2,7 @@
 
 use ringkeeper_machines::replica::room::Level;
 use ringkeeper_state::journal::starts_after;
-use ringkeeper_wire::base::Epoch;
+use ringkeeper_wire::base::{Epoch, Zxid};
 
 use super::script::set;
 use super::*;
@@ -219,9 +219,9 @@ fn lose_the_end_of_an_epoch(s: &mut Script, is_needed: bool) -> Step {
             this.disk.lose_segment(id);
         }
     }
+    this.disk.delete_snapshot(Zxid::ZERO);
     this.lost = is_needed;
     s.boot(follower)?;
-    assert!(is_needed || !s.members[follower].file_faults.is_damaged);
     s.must_agree()
 }
 

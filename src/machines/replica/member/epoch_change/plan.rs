@@ -13,6 +13,7 @@ use std::fmt;
 
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
 
 use crate::replica::EnsembleSettings;
@@ -175,6 +176,10 @@ impl EpochChange {
             let servers = learners.homes();
             cx.core.sessions.table.unlink(|link| servers.get(&link).copied());
             self.told = learners.servers().map(|(_, server)| server).collect();
+        }
+        // A learner that is still on its way into this epoch would miss the announcement of another.
+        if mark("a later promise waits for the learners of a planned epoch") {
+            self.outgrown_pause_end = self.outgrown_pause_end.max(cx.now.mono.plus_ms(HOLD_MS_MAX));
         }
         if let Some(hold) = &mut self.hold {
             (hold.next, hold.successor) = (Some(next), successor);
