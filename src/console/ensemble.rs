@@ -14,7 +14,7 @@ use ringkeeper_zab::View;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::history::{Executor, Pulse, clock};
+use super::charts::{Executor, Pulse, clock};
 use super::user::User;
 use super::{Answer, Console, aside, locked};
 use crate::control::{Failure, readiness};

@@ -9,8 +9,8 @@ use ringkeeper_wire::base::Perms;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::charts::{HOUR_MS, Point, total};
 use super::ensemble::{self, Ensemble};
-use super::history::{HOUR_MS, Point, total};
 use super::user::User;
 use super::{Answer, forbidden, locked};
 use crate::control::{Failure, readiness};
@@ -168,7 +168,7 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     let report =
         console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
     let long_value = long_value(user).await?;
-    let mut points = locked(&console.state.history.points);
+    let mut points = locked(&console.state.samples.points);
     let mut findings =
         findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
     findings.extend(long_value);

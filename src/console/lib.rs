@@ -13,8 +13,8 @@
 //!   changes.rs   writes                         session.rs  the session of one write
 //!   query.rs     threads and memory for questions about the past
 //!
-//!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, history
-//!   (of the metrics), past (of the znodes), health, manual
+//!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
+//!   charts, past (the history of the znodes), health, manual
 //! ```
 //!
 //! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.
@@ -23,13 +23,13 @@ mod activity;
 mod assets;
 mod cache;
 mod changes;
+mod charts;
 mod clients;
 pub mod control;
 mod end_session;
 mod ensemble;
 mod gate;
 mod health;
-mod history;
 mod holdings;
 mod locks;
 mod manual;
@@ -78,7 +78,7 @@ struct ConsoleState {
     logins: Mutex<user::Logins>,
     /// Throttles the log lines about wrong passwords.
     refusals: Mutex<Throttle>,
-    history: history::History,
+    samples: charts::MetricSamples,
     timeline: Mutex<timeline::Timeline>,
     request_counts: Mutex<clients::RequestCounts>,
     activity: Mutex<activity::Activity>,
@@ -128,7 +128,7 @@ pub fn router(control: &Control, effective: Effective) -> Router {
             .route_layer(middleware::from_fn_with_state(console.clone(), gate::guard))
             .with_state(console);
     }
-    tokio::spawn(history::sample(console.clone()));
+    tokio::spawn(charts::sample(console.clone()));
     // A value grows by a third in base64.
     let a_value = DefaultBodyLimit::max(2 * control.config.client.jute_max_buffer_bytes as usize);
     Router::new()
@@ -143,7 +143,7 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/locks", get(locks::show))
         .route("/api/clients", get(clients::of_all))
         .route("/api/activity", get(activity::show))
-        .route("/api/metrics", get(history::show))
+        .route("/api/metrics", get(charts::show))
         .route("/api/health", get(health::show))
         .route("/api/findings", get(health::findings_alone))
         .route("/api/session", get(holdings::show))
@@ -152,8 +152,8 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/own/watchers", get(watchers::of_this_member))
         .route("/api/own/clients", get(clients::of_this_member))
         .route("/api/own/watches", get(holdings::watches_at_this_member))
-        .route("/api/own/metrics", get(history::of_this_member))
-        .route("/api/own/pulse", get(history::pulse))
+        .route("/api/own/metrics", get(charts::of_this_member))
+        .route("/api/own/pulse", get(charts::pulse))
         .route("/api/login", post(user::log_in))
         .route("/api/logout", post(user::log_out))
         .route("/api/create", post(changes::create).layer(a_value))

@@ -1,4 +1,4 @@
-//! The last hour of this server's numbers. One sampler serves all browsers, and a slow one while nobody looks.
+//! The last hour of metric samples, for the charts. One sampler serves all browsers, and slows down while nobody looks.
 
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
@@ -25,7 +25,7 @@ const IDLE_STEPS: u64 = 5;
 pub(super) const HOUR_MS: i64 = 3_600_000;
 
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct MetricSamples {
     /// The oldest is the first.
     pub points: Mutex<VecDeque<Point>>,
     was_asked: AtomicBool,
@@ -145,7 +145,7 @@ fn were_cleared(before: &Report, now: &Report) -> bool {
 
 /// Runs as long as the server.
 pub(super) async fn sample(console: Arc<Console>) {
-    let (history, mut last) = (&console.state.history, None);
+    let (samples, mut last) = (&console.state.samples, None);
     for step in 0_u64.. {
         tokio::time::sleep(STEP).await;
         console.state.sweep();
@@ -154,12 +154,12 @@ pub(super) async fn sample(console: Arc<Console>) {
         {
             locked(&console.state.timeline).observe(&report.replica);
         }
-        if (history.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
+        if (samples.was_asked.swap(false, Relaxed) || step.is_multiple_of(IDLE_STEPS))
             && let Ok(report) = console.control.machines.survey(SurveyKind::Metrics).await
             && let Some(before) = last.replace(report.clone())
             && !were_cleared(&before, &report)
         {
-            let (point, mut points) = (Point::between(&before, &report), locked(&history.points));
+            let (point, mut points) = (Point::between(&before, &report), locked(&samples.points));
             // The clock may have been set back.
             points.retain(|it| (point.at - HOUR_MS..point.at).contains(&it.at));
             points.push_back(point);
@@ -175,7 +175,7 @@ pub(super) struct Span {
     all: bool,
 }
 
-impl History {
+impl MetricSamples {
     fn after(&self, after: i64) -> Vec<Point> {
         self.was_asked.store(true, Relaxed);
         locked(&self.points).iter().filter(|it| it.at > after).copied().collect()
@@ -200,12 +200,12 @@ pub(super) async fn show(user: User, Query(Span { after, all }): Query<Span>) ->
         true => console.state.others_points.get(rounded, ask_others(console, rounded)).await?,
         false => Arc::default(),
     };
-    let points = console.state.history.after(after);
+    let points = console.state.samples.after(after);
     Ok(Json(compute(move || json!({ "points": points, "others": *others })).await))
 }
 
 pub(super) async fn of_this_member(user: User, Query(span): Query<Span>) -> Answer {
-    compute(move || user.console.own(user.console.state.history.after(span.after))).await
+    compute(move || user.console.own(user.console.state.samples.after(span.after))).await
 }
 
 /// The facts beyond `srvr` that a member gives the others.
@@ -251,7 +251,7 @@ impl Pulse {
     pub fn of(console: &Console, replica: &ReplicaReport) -> Pulse {
         let ports = &console.control.config.client;
         Pulse {
-            sync_ms: locked(&console.state.history.points).iter().rev().find_map(|point| point.sync_ms),
+            sync_ms: locked(&console.state.samples.points).iter().rev().find_map(|point| point.sync_ms),
             clock: clock(),
             client_port: ports.client_addr.or(ports.secure.addr).map_or(0, |address| address.port()),
             zxid: Some(replica.last_zxid.to_string()),
