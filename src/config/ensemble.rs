@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use ringkeeper_zab::{LineError, LineOrigin, ServerLine};
+
 use super::error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
 use super::value;
 
@@ -231,90 +233,57 @@ pub(super) fn version_of_file_name(name: &str) -> Option<i64> {
 }
 
 fn parse_member(id: i64, text: &str, multi_address: bool, place: &Place) -> Result<Member, ConfigError> {
-    // Java's split drops trailing empty parts: "a;2181;" is "a;2181".
-    let parts: Vec<&str> = text.trim_end_matches(';').split(';').collect();
-    if parts.len() > 3 {
-        return Err(bad(place, format!("server.{id}={text} has more than three parts"), SERVER_FORM));
-    }
-    let listener = |index: usize| match parts.get(index) {
-        Some(part) if !part.is_empty() => parse_listener(id, part, place).map(Some),
-        _ => Ok(None),
+    let line = ServerLine::parse(text, LineOrigin::File { multi_address })
+        .map_err(|error| bad_line(&format!("server.{id}"), text, &error, place))?;
+    let address = |ringkeeper_zab::MemberAddress { host, quorum_port, election_port }| MemberAddress {
+        host,
+        quorum_port,
+        election_port,
     };
-    let (client, secure_client) = (listener(1)?, listener(2)?);
-    let written: Vec<&str> = parts[0].split('|').collect();
-    if written.len() > 1 && !multi_address {
-        return Err(bad(
-            place,
-            format!("server.{id} lists several addresses"),
-            "set multiAddress.enabled=true, or list one",
-        ));
-    }
-    let mut addresses = Vec::new();
-    let mut role = None;
-    for address in written {
-        let (address, its_role) = parse_address(id, address, place)?;
-        if let Some(its_role) = its_role
-            && *role.get_or_insert(its_role) != its_role
-        {
-            return Err(bad(
-                place,
-                format!("the addresses of server.{id} have different roles"),
-                "give all of them the same role",
-            ));
+    let listener = |(host, port): (&str, u16)| HostPort { host: host.to_owned(), port };
+    Ok(Member {
+        id,
+        addresses: line.addresses.into_iter().map(address).collect(),
+        role: if line.observer { Role::Observer } else { Role::Participant },
+        client: line.client.map(listener),
+        secure_client: line.secure_client.map(listener),
+        place: place.clone(),
+    })
+}
+
+fn bad_line(key: &str, text: &str, error: &LineError<'_>, place: &Place) -> ConfigError {
+    let (problem, remedy) = match error {
+        LineError::TooManyParts => (format!("{key}={text} has more than three parts"), SERVER_FORM),
+        LineError::SeveralAddresses => {
+            (format!("{key} lists several addresses"), "set multiAddress.enabled=true, or list one")
         }
-        addresses.push(address);
-    }
-    Ok(Member { id, addresses, role: role.unwrap_or(Role::Participant), client, secure_client, place: place.clone() })
-}
-
-fn parse_address(id: i64, text: &str, place: &Place) -> Result<(MemberAddress, Option<Role>), ConfigError> {
-    let fields = split_host(text)
-        .ok_or_else(|| bad(place, format!("server.{id}: {text:?} has a bracket without its pair"), SERVER_FORM))?;
-    if fields.len() < 3 || fields.len() > 4 || fields[0].is_empty() {
-        return Err(bad(place, format!("server.{id}: {text:?} is not host:quorumPort:electionPort"), SERVER_FORM));
-    }
-    let quorum_port = parse_port(&format!("server.{id}"), fields[1], place)?;
-    let election_port = parse_port(&format!("server.{id}"), fields[2], place)?;
-    if quorum_port == election_port {
-        let problem = format!("server.{id} uses port {quorum_port} for quorum and for election");
-        return Err(bad(place, problem, "give it two different ports, by convention 2888 and 3888"));
-    }
-    let role = match fields.get(3) {
-        None => None,
-        Some(text) => Some(Role::parse(text).ok_or_else(|| {
-            bad(place, format!("server.{id}: {text:?} is not a role"), "write participant or observer")
-        })?),
+        LineError::MixedRoles => {
+            (format!("the addresses of {key} have different roles"), "give all of them the same role")
+        }
+        LineError::UnpairedBracket(address) => {
+            (format!("{key}: {address:?} has a bracket without its pair"), SERVER_FORM)
+        }
+        LineError::NoPorts(address) | LineError::Address(address) => {
+            (format!("{key}: {address:?} is not host:quorumPort:electionPort"), SERVER_FORM)
+        }
+        LineError::Port { port, .. } | LineError::ListenerPort { port, .. } => return bad_port(key, port, place),
+        LineError::SamePorts { port, .. } => (
+            format!("{key} uses port {port} for quorum and for election"),
+            "give it two different ports, by convention 2888 and 3888",
+        ),
+        LineError::Role(role) => (format!("{key}: {role:?} is not a role"), "write participant or observer"),
+        LineError::Listener(listener) => (format!("{key}: {listener:?} is not [clientHost:]clientPort"), SERVER_FORM),
     };
-    Ok((MemberAddress { host: fields[0].to_owned(), quorum_port, election_port }, role))
-}
-
-fn parse_listener(id: i64, text: &str, place: &Place) -> Result<HostPort, ConfigError> {
-    let refuse = || bad(place, format!("server.{id}: {text:?} is not [clientHost:]clientPort"), SERVER_FORM);
-    let fields = split_host(text).ok_or_else(refuse)?;
-    let (host, port) = match fields.as_slice() {
-        [port] => ("0.0.0.0", *port),
-        [host, port] => (*host, *port),
-        _ => return Err(refuse()),
-    };
-    Ok(HostPort { host: host.to_owned(), port: parse_port(&format!("server.{id}"), port, place)? })
-}
-
-/// Splits at colons, except inside the brackets of a leading IPv6 address; `None` for an unpaired bracket.
-fn split_host(text: &str) -> Option<Vec<&str>> {
-    let Some(rest) = text.strip_prefix('[') else {
-        return Some(text.trim_end_matches(':').split(':').collect());
-    };
-    let (host, rest) = rest.split_once(']')?;
-    let mut fields = vec![host];
-    fields.extend(rest.strip_prefix(':')?.split(':'));
-    Some(fields)
+    bad(place, problem, remedy)
 }
 
 /// A port number, 0 to 65535.
 pub(super) fn parse_port(key: &str, text: &str, place: &Place) -> Result<u16, ConfigError> {
-    value::parse_long(text)
-        .and_then(|port| u16::try_from(port).ok())
-        .ok_or_else(|| bad(place, format!("{key}: {text:?} is not a port"), "write a number from 0 to 65535"))
+    value::parse_long(text).and_then(|port| u16::try_from(port).ok()).ok_or_else(|| bad_port(key, text, place))
+}
+
+fn bad_port(key: &str, text: &str, place: &Place) -> ConfigError {
+    bad(place, format!("{key}: {text:?} is not a port"), "write a number from 0 to 65535")
 }
 
 fn suffix_number(key: &str, place: &Place) -> Result<i64, ConfigError> {

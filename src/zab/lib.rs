@@ -41,4 +41,6 @@ pub use learners::{Carries, LearnerLimits, LearnerReport, Learners, MasterEffect
 pub use mesh::{LinkIds, Mesh, MeshEffect, MeshSettings};
 pub use observer_master::ObserverMaster;
 pub use unidentified::link_to_evict;
+#[doc(hidden)]
+pub use view::line::{LineError, LineOrigin, ServerLine};
 pub use view::{Lists, Member, MemberAddress, View, Views};

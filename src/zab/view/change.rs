@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use ringkeeper_wire::base::{ServerId, limits};
 use ringkeeper_wire::codec::request::ReconfigRequest;
 
-use super::text::split_host;
+use super::line::split_host;
 use super::wildcards::is_local;
 use super::{Member, MemberAddress, View};
 

@@ -5,6 +5,7 @@
 //! `/zookeeper/config`. ZK: QuorumVerifier, QuorumPeer.QuorumServer.
 
 mod change;
+pub(crate) mod line;
 mod quorum;
 mod text;
 mod wildcards;

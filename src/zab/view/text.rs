@@ -9,6 +9,7 @@ use std::fmt::Write;
 
 use ringkeeper_wire::base::ServerId;
 
+use super::line::{LineError, LineOrigin, ServerLine};
 use super::{Member, MemberAddress, View};
 
 impl View {
@@ -107,62 +108,23 @@ fn bracketed(host: &str) -> String {
 }
 
 fn parse_member(id: ServerId, text: &str) -> Result<Member, String> {
-    // Java's split drops what is empty at the end: "a;2181;" is "a;2181".
-    let mut parts = text.trim_end_matches(';').split(';');
-    let (servers, client) = (parts.next().unwrap_or_default(), parts.next());
-    // A third part is a TLS client port, which newer releases write. It plays no part in agreement.
-    if parts.nth(1).is_some() {
-        return Err(format!("server.{id}={text}: more than three parts"));
-    }
-    let mut addresses = Vec::new();
-    let mut observer = None;
-    for server in servers.split('|') {
-        let (host, rest) = split_host(server).ok_or_else(|| format!("server.{id}: {server:?} has no ports"))?;
-        let mut fields = rest.split(':');
-        let mut port = || fields.next().and_then(|port| port.parse::<u16>().ok());
-        let (Some(quorum_port), Some(election_port)) = (port(), port()) else {
-            return Err(format!("server.{id}: {server:?} is not host:quorumPort:electionPort"));
-        };
-        let role = match fields.next().map(|role| role.trim().to_ascii_lowercase()) {
-            None => None,
-            Some(role) if role == "participant" => Some(false),
-            Some(role) if role == "observer" => Some(true),
-            Some(role) => return Err(format!("server.{id}: {role:?} is not a role")),
-        };
-        if fields.next().is_some() || host.is_empty() || quorum_port == election_port {
-            return Err(format!("server.{id}: {server:?} is not host:quorumPort:electionPort"));
+    let line = ServerLine::parse(text, LineOrigin::View).map_err(|error| match error {
+        LineError::TooManyParts => format!("server.{id}={text}: more than three parts"),
+        LineError::SeveralAddresses => format!("server.{id}: several addresses"),
+        LineError::MixedRoles => format!("server.{id}: addresses of different roles"),
+        LineError::UnpairedBracket(address) | LineError::NoPorts(address) => {
+            format!("server.{id}: {address:?} has no ports")
         }
-        if role.is_some() && observer.is_some() && role != observer {
-            return Err(format!("server.{id}: addresses of different roles"));
+        LineError::Address(address) | LineError::Port { address, .. } | LineError::SamePorts { address, .. } => {
+            format!("server.{id}: {address:?} is not host:quorumPort:electionPort")
         }
-        observer = observer.or(role);
-        addresses.push(MemberAddress { host: host.to_owned(), quorum_port, election_port });
-    }
-    let client = match client {
-        None | Some("") => None,
-        Some(client) => Some(parse_client(id, client)?),
-    };
-    Ok(Member { id, addresses, observer: observer.unwrap_or(false), client })
-}
-
-/// `port` or `host:port`. A port alone listens on every address.
-fn parse_client(id: ServerId, text: &str) -> Result<String, String> {
-    let (host, port) = split_host(text).unwrap_or(("0.0.0.0", text));
-    match port.parse::<u16>() {
-        Ok(port) => Ok(format!("{}:{port}", bracketed(host))),
-        Err(_) => Err(format!("server.{id}: {text:?} is not [clientHost:]clientPort")),
-    }
-}
-
-/// A host and what stands behind its colon; an IPv6 address is in brackets. `None` without a colon.
-pub(super) fn split_host(text: &str) -> Option<(&str, &str)> {
-    match text.strip_prefix('[') {
-        Some(rest) => {
-            let (host, rest) = rest.split_once(']')?;
-            Some((host, rest.strip_prefix(':')?))
+        LineError::Role(role) => format!("server.{id}: {:?} is not a role", role.trim().to_ascii_lowercase()),
+        LineError::Listener(listener) | LineError::ListenerPort { listener, .. } => {
+            format!("server.{id}: {listener:?} is not [clientHost:]clientPort")
         }
-        None => text.split_once(':'),
-    }
+    })?;
+    let client = line.client.map(|(host, port)| format!("{}:{port}", bracketed(host)));
+    Ok(Member { id, addresses: line.addresses, observer: line.observer, client })
 }
 
 fn number(key: &str, text: &str) -> Result<i64, String> {
