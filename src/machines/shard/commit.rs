@@ -190,7 +190,7 @@ impl Shard {
             c.stats.last_cxid = 0;
             c.stats.last_zxid = applied.0;
             c.stats.last_response_ms = now.mono.millis();
-            c.stats.last_latency_ms = latency_ms;
+            c.last_latency_ms = latency_ms as u32;
             c.stats.latency_ms.add(latency_ms);
             self.stats.latency_ms.add(latency_ms);
             self.metrics.sample(Advanced::Updatelatency, latency_ms);

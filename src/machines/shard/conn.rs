@@ -96,6 +96,8 @@ pub struct Conn {
     pub lease: Option<Box<ConnLease>>,
     pub extras: Extras,
     pub stats: ConnStats,
+    /// One of the `stats`. Here it fits into padding.
+    pub last_latency_ms: u32,
 }
 
 /// What a connection uses beyond ZooKeeper's protocol. Boxed, because most use nothing.
@@ -150,11 +152,12 @@ pub struct ConnStats {
     pub established: WallMs,
     pub received: u64,
     pub sent: u64,
+    /// Of requests and replies, without watch events.
+    pub bytes: u64,
     pub last_op: Option<OpCode>,
     pub last_cxid: i32,
     pub last_zxid: i64,
     pub last_response_ms: u64,
-    pub last_latency_ms: u64,
     pub latency_ms: Summary,
 }
 
@@ -164,18 +167,13 @@ impl ConnStats {
             established,
             received: 0,
             sent: 0,
+            bytes: 0,
             last_op: None,
             last_cxid: -1,
             last_zxid: -1,
             last_response_ms: 0,
-            last_latency_ms: 0,
             latency_ms: Summary::default(),
         }
-    }
-
-    /// `crst`: everything but when it was established (ZK: ServerCnxn.resetStats).
-    pub fn reset(&mut self) {
-        *self = ConnStats::new(self.established);
     }
 }
 
@@ -210,7 +208,13 @@ impl Conn {
             lease: None,
             extras: Extras::default(),
             stats: ConnStats::new(now.wall),
+            last_latency_ms: 0,
         }
+    }
+
+    /// `crst`: everything but when it was established (ZK: ServerCnxn.resetStats).
+    pub fn reset_stats(&mut self) {
+        (self.stats, self.last_latency_ms) = (ConnStats::new(self.stats.established), 0);
     }
 
     /// Answers the handshake.

@@ -25,6 +25,8 @@ pub struct ClientInfo {
     pub ids: AuthIds,
     pub watched_paths: usize,
     pub ephemerals: usize,
+    /// Of its requests and their replies.
+    pub bytes: u64,
 }
 
 /// One watch, and the client that has set it.
@@ -42,12 +44,16 @@ pub struct ChangeInfo {
     pub path: Box<str>,
     pub zxid: Zxid,
     pub guards: AncestorAcls,
+    /// Of the path and the new value.
+    pub bytes: u64,
 }
 
 /// The first reads and changes since samples were last taken. Only the first shard has changes.
 #[derive(Debug)]
 pub struct Samples {
     pub reads: Vec<(Box<str>, AncestorAcls)>,
+    /// For each of `reads`: the bytes of its path and its result.
+    pub read_bytes: Vec<u64>,
     pub changes: Vec<ChangeInfo>,
     /// All reads and changes that this shard has counted since the last `srst`.
     pub read_count: u64,
@@ -72,6 +78,7 @@ impl Shard {
             ids: c.ids.clone(),
             watched_paths: self.watches.path_count_of(c.id.slot),
             ephemerals: self.tree.ephemeral_count_of(c.session),
+            bytes: c.stats.bytes,
         });
         (clients.collect(), ((end as usize) < self.conns.end()).then_some(end))
     }
@@ -102,9 +109,11 @@ impl Shard {
 
     /// Takes the samples, and asks for the next ones. Sampling ends by itself when there are enough.
     pub fn take_samples(&mut self) -> Samples {
-        let guarded = |path: Box<str>| self.tree.guards(&path).map(|guards| (path, guards));
+        let guarded = |(path, bytes): (Box<str>, u64)| self.tree.guards(&path).map(|guards| ((path, guards), bytes));
+        let (reads, read_bytes) = self.metrics.take_read_samples().filter_map(guarded).unzip();
         Samples {
-            reads: self.metrics.read_paths.drain(..).filter_map(guarded).collect(),
+            reads,
+            read_bytes,
             changes: std::mem::take(&mut self.stats.changes),
             read_count: self.metrics.read_per_namespace.sample(limits::CONSOLE_SAMPLES),
             change_count: self.metrics.write_per_namespace.sample(limits::CONSOLE_SAMPLES),
@@ -134,7 +143,8 @@ impl Shard {
             _ => return,
         };
         if let Some(guards) = self.tree.guards(node.path()) {
-            self.stats.changes.push(ChangeInfo { operation, path: node.path().into(), zxid, guards });
+            let bytes = self.metrics.write_per_namespace.sampled_value();
+            self.stats.changes.push(ChangeInfo { operation, path: node.path().into(), zxid, guards, bytes });
         }
     }
 

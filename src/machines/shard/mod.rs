@@ -250,6 +250,7 @@ impl Shard {
     pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) {
         let Some(c) = self.conns.get_mut(conn).filter(|c| c.phase != Phase::Closing) else { return };
         c.last_active = now.mono;
+        c.stats.bytes = c.stats.bytes.wrapping_add(bytes.len() as u64);
         self.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.budget.begin_visit();
         if let Some(wide) = c.extras.wide() {

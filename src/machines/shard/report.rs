@@ -33,7 +33,7 @@ impl Shard {
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
-                self.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(|c| c.stats.reset());
+                self.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
             }
             SurveyKind::ResetServer => {
                 self.stats = Default::default();
@@ -119,7 +119,7 @@ impl Shard {
             last_cxid: c.stats.last_cxid.into(),
             last_zxid: c.stats.last_zxid,
             last_response_ms: c.stats.last_response_ms,
-            last_latency_ms: c.stats.last_latency_ms,
+            last_latency_ms: c.last_latency_ms.into(),
             latency_ms: c.stats.latency_ms,
             expires_ms: expires_ms(c, self.settings.sessionless_timeout_ms),
         }

@@ -369,13 +369,14 @@ impl Shard {
         c.replies = c.replies.max(Replies::Local);
         let stats = &mut c.stats;
         stats.sent += count;
+        stats.bytes = stats.bytes.wrapping_add(answered.bytes as u64);
         stats.last_op = Some(op);
         if xid.0 >= 0 {
             stats.last_cxid = xid.0;
         }
         stats.last_zxid = self.applied.0;
         stats.last_response_ms = now.mono.millis();
-        stats.last_latency_ms = latency_ms;
+        c.last_latency_ms = latency_ms as u32;
         stats.latency_ms.add_many(latency_ms, count);
         mark_dirty(c, out);
         if c.output.len() > limits::CONN_OUTPUT_MAX_BYTES {

@@ -401,6 +401,7 @@ pub struct Namespaces {
     last_prefix: Option<Prefix>,
     /// How many of the next paths are wanted as samples.
     wanted: usize,
+    sampled_value: u64,
 }
 
 /// Up to 16 bytes that are compared with the front of a path in one step.
@@ -448,8 +449,14 @@ impl Namespaces {
         if self.wanted == 0 {
             return false;
         }
-        (self.wanted, self.last) = (self.wanted - 1, usize::MAX);
+        (self.wanted, self.last, self.sampled_value) = (self.wanted - 1, usize::MAX, value);
         path.len() <= limits::CONSOLE_PATH_BYTES_MAX
+    }
+
+    /// The value of the last sample. It is kept here so that the fast path need not keep it in a register.
+    #[doc(hidden)]
+    pub fn sampled_value(&self) -> u64 {
+        self.sampled_value
     }
 
     /// The next `count` paths are wanted as samples. Returns how many paths have been counted so far.
@@ -512,6 +519,7 @@ pub struct Metrics {
     pub write_per_namespace: Namespaces,
     /// Samples of the paths that were read.
     pub read_paths: Vec<Box<str>>,
+    read_bytes: Vec<u64>,
     /// quota_exceeded_error_per_namespace.
     pub quota_exceeded: BTreeMap<Box<str>, u64>,
 }
@@ -530,6 +538,7 @@ impl Default for Metrics {
             read_per_namespace: Namespaces::default(),
             write_per_namespace: Namespaces::default(),
             read_paths: Vec::new(),
+            read_bytes: Vec::new(),
             quota_exceeded: BTreeMap::new(),
         }
     }
@@ -550,6 +559,13 @@ impl Metrics {
     #[cold]
     pub fn sample_read(&mut self, path: &str) {
         self.read_paths.push(path.into());
+        self.read_bytes.push(self.read_per_namespace.sampled_value);
+    }
+
+    /// The path and the bytes of each sampled read.
+    #[doc(hidden)]
+    pub fn take_read_samples(&mut self) -> impl Iterator<Item = (Box<str>, u64)> {
+        self.read_paths.drain(..).zip(self.read_bytes.drain(..))
     }
 
     /// Counts that a client has reached this limit.

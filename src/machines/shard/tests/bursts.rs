@@ -88,7 +88,7 @@ fn run(seed: u64, trailer: &[u8]) -> (Vec<u8>, String) {
         metrics.advanced(Advanced::Readlatency).summary,
         metrics.read_per_namespace.iter().collect::<Vec<_>>(),
         (stats.received, stats.sent, stats.latency_ms, stats.response_sizes),
-        rig.shard.conns.get(conn).map(|c| c.stats),
+        rig.shard.conns.get(conn).map(|c| (c.stats, c.last_latency_ms)),
         (rig.shard.outstanding.requests, rig.shard.outstanding.bytes),
     );
     let waited = metrics.advanced(Advanced::ReadCommitprocTimeMs).summary.count;
