@@ -71,7 +71,8 @@ class Run:
 
     def environment(self, step: Step) -> Mapping[str, str]:
         """A binary that the caller names is tested in place of the one that was built."""
-        built = {"RINGKEEPER_BIN": self.server(step), "RINGKEEPER_RECORDER": self.built.programs.get("recorder")}
+        built = {"RINGKEEPER_BIN": self.server(step), "RINGKEEPER_RECORDER": self.built.programs.get("recorder"),
+                 "RINGKEEPER_COUNTER": self.built.programs.get("counter")}
         return {variable: os.environ.get(variable, path) for variable, path in built.items() if path} | dict(step.environment)
 
     def hindrance(self, step: Step) -> Outcome | None:
