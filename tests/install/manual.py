@@ -13,7 +13,7 @@ lines that begin with `> `. Each other line must occur in its output, where `...
     <!-- fails -->              the last command of the block must fail
     <!-- tested by: FILE -->    that test runs the block, because it needs more than a shell
 
-A page of the part "Operate" that is given an ensemble runs a second time, on the secure one.
+A page of the parts "Operate" and "Recover" of index.md that is given an ensemble runs a second time, on the secure one.
 """
 
 import re
@@ -113,12 +113,16 @@ def play(steps):
     return f"{len(steps)} commands"
 
 
+def index_part(title: str) -> str:
+    return (MANUAL / "index.md").read_text().split(f"### {title}\n")[1].split("##")[0]
+
+
 def checks(topics=()):
     for topic in topics or sorted(page.stem for page in MANUAL.glob("*.md")):
         if steps := [command for command in commands(topic) if not command.tester]:
             yield f"page {topic}", partial(play, steps)
             plain = Command("given_ensemble")
-            if f"({topic}.md)" in (MANUAL / "index.md").read_text().split("## Operate")[1].split("##")[0] and plain in steps:
+            if f"({topic}.md)" in index_part("Operate") + index_part("Recover") and plain in steps:
                 yield f"page {topic}, secure", partial(play, [it for step in steps for it in (secure_ensemble() if step == plain else [step])])
 
 
