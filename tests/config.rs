@@ -881,45 +881,45 @@ fn the_table_of_limits_is_true() {
     let mib = |bytes: usize| format!("{} MiB", bytes >> 20);
     let millis = |nanos: u64| format!("{} ms of work", nanos / 1_000_000);
     for (what, limit) in [
-        ("list of servers in a reconfig", format!("{} KiB", limits::VIEW_BYTES_MAX >> 10)),
+        ("server list in a reconfig", format!("{} KiB", limits::VIEW_BYTES_MAX >> 10)),
         ("operations in a multi", limits::MULTI_OPS_MAX.to_string()),
         (
-            "slow requests remembered",
+            "slow requests recorded",
             format!("{}, {} bytes of each path", limits::SLOW_REQUESTS, limits::SLOW_PATH_BYTES),
         ),
-        ("connections of one HTTP port", limits::HTTP_CONNECTIONS_MAX.to_string()),
+        ("connections per HTTP port", limits::HTTP_CONNECTIONS_MAX.to_string()),
         (
-            "head and body of a request",
+            "request headers and body",
             format!("{} KiB, {} KiB", limits::HTTP_HEAD_BYTES_MAX >> 10, limits::HTTP_BODY_BYTES_MAX >> 10),
         ),
         (
-            "long lists that are not read yet",
+            "large list responses not yet read",
             format!("{} above {}", limits::HTTP_LISTS_MAX, mib(limits::HTTP_SHORT_LIST_BYTES)),
         ),
         (
-            "the reply to a read waits for the commit of its client's next write",
+            "delay of a read reply, to send it with the reply to the client's next write",
             format!(
                 "{} ms, and only in a turn with {} or more such clients",
                 limits::HELD_MS_MAX,
                 limits::HELD_CLIENTS_MIN
             ),
         ),
-        ("entries of an ACL", limits::ACL_ENTRIES_MAX.to_string()),
-        ("watches set again at a stretch", limits::WATCHES_AT_ONCE.to_string()),
+        ("entries in an ACL", limits::ACL_ENTRIES_MAX.to_string()),
+        ("watches restored per turn after a reconnect", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),
-        ("requests served at a stretch", millis(limits::VISIT_NANOS)),
-        ("TLS handshakes at a stretch", format!("{} us", limits::TURN_HANDSHAKE_MICROS)),
+        ("one client's requests per turn", millis(limits::VISIT_NANOS)),
+        ("TLS handshakes per turn", format!("{} us", limits::TURN_HANDSHAKE_MICROS)),
         (
-            "a token of SASL",
+            "SASL token size",
             format!(
                 "{} bytes, with Kerberos {} KiB",
                 limits::SASL_TOKEN_BYTES_MAX,
                 limits::KERBEROS_TOKEN_BYTES_MAX >> 10
             ),
         ),
-        ("a TLS handshake", format!("{} KiB", limits::TLS_HANDSHAKE_BYTES_MAX >> 10)),
+        ("TLS handshake size", format!("{} KiB", limits::TLS_HANDSHAKE_BYTES_MAX >> 10)),
         (
-            "requests behind its own write",
+            "requests queued after a client's own write",
             format!(
                 "{}, {} or {}",
                 limits::CONN_PENDING_MAX,
@@ -927,36 +927,33 @@ fn the_table_of_limits_is_true() {
                 millis(limits::VISIT_NANOS)
             ),
         ),
+        ("four-letter words that query all shards", format!("{} per second per shard", limits::SURVEYS_PER_SECOND)),
+        ("bytes of pending writes, all clients", mib(limits::OUTSTANDING_BYTES_MAX)),
         (
-            "four-letter words that ask all shards",
-            format!("{} a second at once, of each shard", limits::SURVEYS_PER_SECOND),
-        ),
-        ("bytes of requests on their way to the log, of all clients", mib(limits::OUTSTANDING_BYTES_MAX)),
-        (
-            "replies sent at a stretch",
+            "reply bytes sent per turn",
             format!("{}, {} to one client", mib(limits::TURN_SENT_BYTES), mib(limits::SEND_CHUNK_BYTES)),
         ),
-        ("replies that it does not read", mib(limits::CONN_OUTPUT_PAUSE_BYTES)),
-        ("watch events that it does not read", mib(limits::CONN_OUTPUT_MAX_BYTES)),
+        ("unread replies per connection", mib(limits::CONN_OUTPUT_PAUSE_BYTES)),
+        ("unread watch events per connection", mib(limits::CONN_OUTPUT_MAX_BYTES)),
         (
-            "last replies of a closed connection",
+            "unsent replies of a closed connection",
             format!("{}, {} ms", mib(limits::LAST_OUTPUT_BYTES_MAX), limits::LINGER_MS),
         ),
-        ("last replies of all closed connections", format!("{} of each shard", mib(limits::LINGERING_BYTES_MAX))),
+        ("unsent replies of all closed connections", format!("{} per shard", mib(limits::LINGERING_BYTES_MAX))),
         (
             "file descriptors",
             format!("all but {}, and {} for each executor", limits::DESCRIPTORS_KEPT, limits::EXECUTOR_DESCRIPTORS),
         ),
         (
-            "a multiRead or a list of Keeper's, with its reply",
-            format!("what is left of the memory for clients, {} at most", mib(limits::READ_BYTES_MAX)),
+            "a multiRead or Keeper listing, with its reply",
+            format!("the free client memory, {} at most", mib(limits::READ_BYTES_MAX)),
         ),
         (
-            "identities of one connection",
+            "auth identities per connection",
             format!("{}, {} KiB", limits::IDENTITIES_MAX, limits::IDENTITY_BYTES_MAX >> 10),
         ),
         (
-            "top-level names told apart in `mntr`",
+            "top-level znodes with their own `mntr` metrics",
             format!("{} of {} bytes", limits::NAMESPACES_MAX, limits::NAMESPACE_BYTES_MAX),
         ),
     ] {
