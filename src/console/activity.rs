@@ -4,7 +4,7 @@
 //! A shard keeps the first few requests of each round and counts all. So a quiet server shows everything, and a busy
 //! one pays no more than that: each of its samples stands for many requests.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,23 +12,25 @@ use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::shard::{ChangeInfo, Samples};
 use ringkeeper_state::tree::AncestorAcls;
-use ringkeeper_wire::base::{WallMs, path};
+use ringkeeper_wire::base::WallMs;
 use serde_json::{Value, json};
 
-use super::locks::Filter;
+use super::hot_paths::{self, Selection};
+use super::path_load::Load;
 use super::user::User;
 use super::{Answer, Console, compute, locked};
 use crate::control::{Failure, SlowRequest, slow_requests};
 
-const ROUND: Duration = Duration::from_millis(250);
-/// Rates are averaged over this many rounds.
-const ROUNDS: usize = 40;
+const ROUNDS_PER_SECOND: u32 = 4;
+const ROUND: Duration = Duration::from_millis(1000 / ROUNDS_PER_SECOND as u64);
+/// Samples are kept for so long.
+pub(super) const WINDOW_SECONDS: u32 = 10;
 /// Sampling ends when nobody has asked for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WINDOW_SECONDS as u64);
 
 const CHANGES_KEPT: usize = 1000;
 /// Rows of each list in an answer.
-const SHOWN: usize = 50;
+pub(super) const SHOWN: usize = 50;
 
 /// The newest is the first in both lists.
 #[derive(Clone, Default)]
@@ -42,10 +44,22 @@ pub(super) struct Activity {
 #[derive(Default)]
 struct Round {
     seconds: f64,
-    /// Each sample with the reads and the writes that it stands for.
-    paths: Vec<(Box<str>, AncestorAcls, [f64; 2])>,
+    samples: Vec<Sample>,
     change_count: u64,
     has_missed: bool,
+}
+
+pub(super) struct Sample {
+    pub path: Box<str>,
+    pub guards: AncestorAcls,
+    /// The requests and bytes that it stands for.
+    counts: Load,
+}
+
+impl Sample {
+    pub fn is_read(&self) -> bool {
+        self.counts.reads > 0.0
+    }
 }
 
 impl Activity {
@@ -59,43 +73,46 @@ impl Activity {
             let (read, write) = (weight(reads, samples.reads.len()), weight(changes, samples.changes.len()));
             round.change_count += changes;
             round.has_missed |= write > 1.0;
-            round.paths.extend(samples.reads.into_iter().map(|(path, guards)| (path, guards, [read, 0.0])));
+            for ((path, guards), bytes) in samples.reads.into_iter().zip(samples.read_bytes) {
+                let counts = Load { reads: 1.0, writes: 0.0, bytes: bytes as f64, samples: 1.0 }.scaled(read);
+                round.samples.push(Sample { path, guards, counts });
+            }
             for change in samples.changes {
-                round.paths.push((change.path.clone(), change.guards.clone(), [0.0, write]));
+                let counts = Load { reads: 0.0, writes: 1.0, bytes: change.bytes as f64, samples: 1.0 }.scaled(write);
+                round.samples.push(Sample { path: change.path.clone(), guards: change.guards.clone(), counts });
                 self.changes.push_front((at, Arc::new(change)));
             }
         }
         self.changes.truncate(CHANGES_KEPT);
         self.rounds.push_front(Arc::new(round));
-        self.rounds.truncate(ROUNDS);
+        self.rounds.truncate((WINDOW_SECONDS * ROUNDS_PER_SECOND) as usize);
     }
 
     fn per_second(&self, count: f64) -> f64 {
         count / self.rounds.iter().map(|round| round.seconds).sum::<f64>().max(ROUND.as_secs_f64())
     }
 
-    fn hot(&self, is_shown: impl Fn(&str, &AncestorAcls) -> bool) -> Value {
-        let mut sums: BTreeMap<(&str, bool), [f64; 2]> = BTreeMap::new();
-        for (path, _, [reads, writes]) in
-            self.rounds.iter().flat_map(|it| &it.paths).filter(|it| is_shown(&it.0, &it.1))
-        {
-            let sum = sums.entry(family(path)).or_default();
-            *sum = [sum[0] + reads, sum[1] + writes];
-        }
-        let mut sums = Vec::from_iter(sums);
-        sums.sort_by(|(_, one), (_, other)| (other[0] + other[1]).total_cmp(&(one[0] + one[1])));
-        let row = |((path, is_family), sum): ((&str, bool), [f64; 2])| {
-            let [reads, writes] = sum.map(|count| self.per_second(count));
-            json!({ "path": path, "is_family": is_family, "reads": reads, "writes": writes })
-        };
-        sums.into_iter().take(SHOWN).map(row).collect()
+    /// Each sample with its rates over the last `seconds`. Older samples have the rate 0, and still help to group names.
+    pub fn loads(&self, seconds: Option<u32>) -> impl Iterator<Item = (&Sample, Load)> {
+        let recent = (seconds.unwrap_or(WINDOW_SECONDS) * ROUNDS_PER_SECOND) as usize;
+        let seconds: f64 = self.rounds.iter().take(recent).map(|round| round.seconds).sum();
+        self.rounds.iter().enumerate().flat_map(move |(age, round)| {
+            let factor = if age < recent { seconds.recip() } else { 0.0 };
+            round.samples.iter().map(move |sample| (sample, sample.counts.scaled(factor)))
+        })
     }
 }
 
-/// A sequential znode counts for its parent, as one of a family.
-fn family(path: &str) -> (&str, bool) {
-    let is_sequential = path.bytes().rev().take_while(u8::is_ascii_digit).count() >= 10;
-    path::parent(path).filter(|_| is_sequential).map_or((path, false), |parent| (parent, true))
+/// Starts or prolongs the sampling. A caller that asks for a number of `seconds` waits briefly for the first round.
+pub(super) async fn current(console: &Arc<Console>, seconds: Option<u32>) -> Activity {
+    let (activity, began) = (&console.state.activity, Instant::now());
+    if locked(activity).asked.replace(began).is_none() {
+        tokio::spawn(sample_while_asked(console.clone()));
+    }
+    while seconds.is_some() && locked(activity).rounds.is_empty() && began.elapsed() < 4 * ROUND {
+        tokio::time::sleep(ROUND / 10).await;
+    }
+    locked(activity).clone()
 }
 
 async fn sample_while_asked(console: Arc<Console>) {
@@ -130,17 +147,13 @@ async fn slow(console: &Console) -> Result<Vec<Slow>, Failure> {
     guarded.await
 }
 
-pub(super) async fn show(user: User, Query(Filter { filter }): Query<Filter>) -> Answer {
-    user.read("/").await?;
-    let console = &user.console;
-    let slow = console.state.slow.get((), slow(console)).await?;
-    if locked(&console.state.activity).asked.replace(Instant::now()).is_none() {
-        tokio::spawn(sample_while_asked(console.clone()));
-    }
-    Ok(Json(compute(move || shown(&user, &slow, &filter)).await))
+pub(super) async fn show(user: User, Query(selection): Query<Selection>) -> Answer {
+    let hot = hot_paths::of_all(user.clone(), selection.clone()).await?;
+    let slow = user.console.state.slow.get((), slow(&user.console)).await?;
+    Ok(Json(compute(move || shown(&user, &hot, &slow, &selection.filter)).await))
 }
 
-fn shown(user: &User, slow: &[Slow], filter: &str) -> Value {
+fn shown(user: &User, hot: &Value, slow: &[Slow], filter: &str) -> Value {
     let activity = locked(&user.console.state.activity).clone();
     let is_shown = |path: &str, guards: &AncestorAcls| path.contains(filter) && user.finds(guards, "/");
     let slow = slow.iter().filter_map(|(request, guards)| {
@@ -155,7 +168,8 @@ fn shown(user: &User, slow: &[Slow], filter: &str) -> Value {
         "changes": changes.collect::<Value>(),
         "changes_per_second": activity.per_second(activity.rounds.iter().map(|it| it.change_count as f64).sum()),
         "is_sample": activity.rounds.iter().any(|round| round.has_missed),
-        "hot": activity.hot(is_shown),
+        "hot": hot["hot"],
+        "missing": hot["missing"],
         "slow": slow.collect::<Vec<_>>(),
     })
 }

@@ -44,11 +44,14 @@ struct Load {
     ephemerals: u64,
     /// Requests a second, pings included. `None` until the client was seen twice.
     rate: Option<f64>,
+    /// Of requests and replies. `None` from a member of an older release.
+    bytes: Option<u64>,
+    byte_rate: Option<f64>,
 }
 
-/// How many requests each session had sent at the last two marks, the older first.
+/// The counters of each session at the last two marks, the older first.
 #[derive(Default)]
-pub(super) struct RequestCounts(Vec<(Instant, BTreeMap<String, u64>)>);
+pub(super) struct RequestCounts(Vec<(Instant, BTreeMap<String, Load>)>);
 
 impl RequestCounts {
     /// So a rate is a mean over one to two times this.
@@ -56,14 +59,17 @@ impl RequestCounts {
 
     fn rate(&mut self, clients: &mut [Client], now: Instant) {
         for client in &mut *clients {
-            client.load.rate = self.0.iter().find_map(|(then, counts)| {
-                let rise = client.load.received.checked_sub(*counts.get(&client.session)?)?;
-                Some(rise as f64 / (now - *then).as_secs_f64().max(0.001))
-            });
+            let rate = |counter: fn(&Load) -> Option<u64>| {
+                self.0.iter().find_map(|(then, loads)| {
+                    let rise = counter(&client.load)?.checked_sub(counter(loads.get(&client.session)?)?)?;
+                    Some(rise as f64 / (now - *then).as_secs_f64().max(0.001))
+                })
+            };
+            (client.load.rate, client.load.byte_rate) = (rate(|it| Some(it.received)), rate(|it| it.bytes));
         }
         if self.0.last().is_none_or(|(then, _)| now - *then >= Self::MARK_EVERY) {
             self.0.drain(..self.0.len().saturating_sub(1));
-            self.0.push((now, clients.iter().map(|it| (it.session.clone(), it.load.received)).collect()));
+            self.0.push((now, clients.iter().map(|it| (it.session.clone(), it.load)).collect()));
         }
     }
 
@@ -73,11 +79,12 @@ impl RequestCounts {
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 enum Order {
     #[default]
     Received,
     Rate,
+    ByteRate,
     Queued,
     Watches,
     Ephemerals,
@@ -90,12 +97,15 @@ impl Load {
         self.watches = self.watches.saturating_add(other.watches);
         self.ephemerals = self.ephemerals.saturating_add(other.ephemerals);
         self.rate = self.rate.into_iter().chain(other.rate).reduce(|one, other| one + other);
+        self.bytes = self.bytes.into_iter().chain(other.bytes).reduce(u64::saturating_add);
+        self.byte_rate = self.byte_rate.into_iter().chain(other.byte_rate).reduce(|one, other| one + other);
     }
 
     fn rank(self, order: Order) -> Reverse<u64> {
         Reverse(match order {
             Order::Received => self.received,
             Order::Rate => (self.rate.unwrap_or_default() * 1000.0) as u64,
+            Order::ByteRate => self.byte_rate.unwrap_or_default() as u64,
             Order::Queued => self.queued,
             Order::Watches => self.watches,
             Order::Ephemerals => self.ephemerals,
@@ -116,7 +126,7 @@ fn user_name(id: &Id) -> Option<String> {
 pub(super) async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failure> {
     user.read("/").await?;
     let console = &user.console;
-    let client = |ClientInfo { conn, ids, watched_paths, ephemerals }| Client {
+    let client = |ClientInfo { conn, ids, watched_paths, ephemerals, bytes }| Client {
         session: conn.session.unwrap_or_default().to_string(),
         member: console.member(),
         host: conn.peer.ip().to_canonical().to_string(),
@@ -131,7 +141,8 @@ pub(super) async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failu
             queued: conn.queued_count,
             watches: watched_paths as u64,
             ephemerals: ephemerals as u64,
-            rate: None,
+            bytes: Some(bytes),
+            ..Load::default()
         },
     };
     let scan = async {

@@ -31,10 +31,12 @@ mod ensemble;
 mod gate;
 mod health;
 mod holdings;
+mod hot_paths;
 mod locks;
 mod manual;
 mod members;
 mod past;
+mod path_load;
 mod query;
 mod search;
 mod session;
@@ -99,6 +101,8 @@ struct ConsoleState {
     own_watches: Cache<SessionId, Vec<holdings::Watch>>,
     /// By session, and by the login that has asked the others.
     watches: Cache<(SessionId, Option<String>), members::Gathered<holdings::Watch>>,
+    /// By the seconds asked for, and by the login.
+    others_reads: Cache<(Option<u32>, Option<String>), members::Gathered<hot_paths::GuardedLoad>>,
     others_points: Cache<i64, Vec<Value>>,
 }
 
@@ -113,6 +117,7 @@ impl ConsoleState {
         self.watchers.sweep();
         self.own_watches.sweep();
         self.watches.sweep();
+        self.others_reads.sweep();
         self.others_points.sweep();
         locked(&self.request_counts).sweep();
     }
@@ -152,6 +157,7 @@ pub fn router(control: &Control, effective: Effective) -> Router {
         .route("/api/own/watchers", get(watchers::of_this_member))
         .route("/api/own/clients", get(clients::of_this_member))
         .route("/api/own/watches", get(holdings::watches_at_this_member))
+        .route("/api/own/reads", get(hot_paths::reads_at_this_member))
         .route("/api/own/metrics", get(charts::of_this_member))
         .route("/api/own/pulse", get(charts::pulse))
         .route("/api/login", post(user::log_in))

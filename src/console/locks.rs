@@ -67,12 +67,6 @@ fn recognised(families: BTreeMap<String, Vec<ZnodeInfo>>) -> Vec<Lock> {
     locks
 }
 
-#[derive(Deserialize)]
-pub(super) struct Filter {
-    #[serde(default)]
-    pub filter: String,
-}
-
 #[derive(Deserialize, Default)]
 #[serde(default)]
 pub(super) struct LockQuery {

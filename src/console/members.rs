@@ -25,7 +25,7 @@ const PULSE_TIMEOUT: Duration = Duration::from_secs(2);
 const SCAN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Certificates change while a server runs, so the stores are opened again after this long.
-const STORES_MAX_AGE: Duration = Duration::from_secs(60);
+const STORES_MAX_AGE: Duration = Duration::from_secs(5);
 
 /// The client options for other members' ports, assumed to be configured like this member's own.
 pub(super) struct DialOptions {
@@ -42,8 +42,8 @@ pub(super) struct Gathered<T> {
 
 #[derive(Serialize)]
 pub(super) struct Missing {
-    member: String,
-    why: String,
+    pub member: String,
+    pub why: String,
 }
 
 /// A member's admin port is on its host and has this server's number, unless `ringkeeper.consoleMembers` names another.

@@ -33,6 +33,7 @@ mod installation;
 mod lock;
 pub(crate) mod output;
 mod past;
+mod path_rates;
 pub(crate) mod paths;
 mod prompt;
 mod server_info;
@@ -66,7 +67,7 @@ pub use zkcli_hints::with_zkcli_hint;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
 pub fn run(args: ShellArgs) -> ExitCode {
-    let format = args.flags.output;
+    let format = args.flags.format();
     let outcome = Shell::new(&args).and_then(|mut shell| match args.command {
         Some(command) => execute(&shell, command),
         None if io::stdin().is_terminal() => prompt::run_interactive(&mut shell),

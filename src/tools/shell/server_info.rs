@@ -16,6 +16,7 @@ use super::context::Shell;
 use super::failure::{Kind, Outcome};
 use super::output::note;
 use super::paths::within;
+use crate::admin::{AdminAddress, AdminPorts, Identity, probing};
 
 /// A client of the ensemble. Four-letter words leave the lists empty.
 #[derive(Clone, Default, Deserialize)]
@@ -28,6 +29,7 @@ pub struct ClientInfo {
     pub users: Vec<String>,
     pub since: i64,
     pub received: i64,
+    pub bytes: Option<i64>,
     pub queued: i64,
     pub latency_ms: f64,
     pub last_op: String,
@@ -41,6 +43,10 @@ pub struct HotPath {
     pub path: String,
     pub reads: f64,
     pub writes: f64,
+    pub bytes: Option<f64>,
+    /// The load is that of znodes below `path`.
+    #[serde(default)]
+    pub is_family: bool,
 }
 
 pub struct Partial<T> {
@@ -68,6 +74,8 @@ pub struct ServerInfo {
     /// Their client ports.
     members: Vec<PeerAddress>,
     console: Option<(Options, String)>,
+    /// The value of `--admin`.
+    admin_list: Option<String>,
 }
 
 impl ServerInfo {
@@ -97,7 +105,7 @@ impl ServerInfo {
                 )
             })
             .or_else(|| usual_console(&options, &server));
-        ServerInfo { members, options, console }
+        ServerInfo { members, options, console, admin_list: shell.admin.clone() }
     }
 
     pub fn has_console(&self) -> bool {
@@ -125,14 +133,28 @@ impl ServerInfo {
         if found.gaps.len() == self.members.len() { Err(Kind::Other.because(found.gaps.remove(0))) } else { Ok(found) }
     }
 
-    /// The admin port and its figures, in the form of `mntr`.
-    pub fn monitor(&self) -> Option<(String, String)> {
+    /// The admin port of each member with its figures, in the form of `mntr`.
+    pub fn monitor(&self) -> Option<Partial<(String, String)>> {
         let (options, admin) = self.console.as_ref()?;
-        let figures = http::request(options, admin, "GET", "/commands/monitor").ok()?;
-        Some((
-            admin.clone(),
-            figures.as_object()?.iter().map(|(name, value)| format!("zk_{name}\t{value}\n")).collect(),
-        ))
+        let (first, anonymous) = (AdminAddress::parse(admin).ok()?, probing(options));
+        let others = AdminPorts::new(options, self.admin_list.as_deref()).ok()?.others(options, &first);
+        let ask = |options, admin: &AdminAddress| {
+            let figures = http::request(options, &admin.to_string(), "GET", "/commands/monitor").ok()?;
+            let lines = figures.as_object()?.iter().map(|(name, value)| format!("zk_{name}\t{value}\n"));
+            Some((admin.to_string(), lines.collect()))
+        };
+        let mut items = vec![ask(options, &first)?];
+        let identity = Identity::ask(&anonymous, &first).ok();
+        let mut missing = BTreeSet::from_iter(identity.iter().flat_map(|it| &it.list).flat_map(|it| it.members.keys()));
+        missing.retain(|id| Some(**id) != identity.as_ref().and_then(|it| it.id));
+        let answers: Vec<_> =
+            at_once(&others, |it| Some((Identity::ask(&anonymous, it).ok()?.id?, ask(&anonymous, it)?)));
+        for (id, figures) in answers.into_iter().flatten() {
+            missing.remove(&id);
+            items.push(figures);
+        }
+        let gaps = missing.iter().map(|id| format!("member {id}: neither `mntr` nor an admin port answers")).collect();
+        Some(Partial { items, gaps })
     }
 
     fn get<T: DeserializeOwned>(&self, target: &str, list: &str) -> Outcome<Partial<T>> {
@@ -200,15 +222,16 @@ impl ServerInfo {
         Ok(Partial { items: items.collect(), gaps })
     }
 
-    pub fn hot_paths(&self) -> Outcome<Partial<HotPath>> {
-        self.get("/api/activity", "hot")
+    pub fn hot_paths(&self, seconds: Option<u32>) -> Outcome<Partial<HotPath>> {
+        let query = seconds.map(|seconds| format!("?seconds={seconds}")).unwrap_or_default();
+        self.get(&format!("/api/activity{query}"), "hot")
     }
 }
 
 const OR_ADMIN: &str = "or name the admin port of a ringkeeper server with --admin";
 
 fn choose(options: &Options, list: Option<&str>) -> Option<String> {
-    Some(crate::admin::AdminPorts::new(options, list).ok()?.choose(options).ok()?.to_string())
+    Some(AdminPorts::new(options, list).ok()?.choose(options).ok()?.to_string())
 }
 
 /// The console at the usual port, if it belongs to `server`. A port that was guessed never gets a password.

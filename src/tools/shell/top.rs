@@ -11,6 +11,7 @@ use rustix::termios::{self, LocalModes, OptionalActions, SpecialCodeIndex, Termi
 use super::context::Shell;
 use super::failure::{Failure, Kind, Outcome};
 use super::output::{Cell, Format, Output, Style, note, screen};
+use super::path_rates::{PathRates, sort_by_share};
 use super::server_info::{ClientInfo, HotPath, Partial, ServerInfo};
 use super::signals::{self, POLL_INTERVAL, SignalGuard};
 use super::{text, who};
@@ -23,7 +24,7 @@ pub struct Top {
     /// Measure one interval, print, and end; as it always does in a pipe
     #[arg(long)]
     once: bool,
-    /// The time between two looks
+    /// The refresh interval; rates are means over it
     #[arg(short, long, default_value = "2s", value_parser = text::parse_duration, value_name = "TIME")]
     interval: Duration,
 }
@@ -60,8 +61,10 @@ impl View {
                 &["member", "role", "zxid", "znodes", "clients", "requests/s", "queued", "avg_ms", "version"]
             }
             View::Operations => &["member", "reads/s", "writes/s", "watch_events/s", "connects/s"],
-            View::Clients => &["host", "user", "session", "requests/s", "queued", "avg_ms", "last", "member"],
-            View::Paths => &["reads/s", "writes/s", "path"],
+            View::Clients => {
+                &["host", "user", "session", "requests/s", "queued", "avg_ms", "last", "member", "bytes/s"]
+            }
+            View::Paths => &["reads/s", "writes/s", "path", "bytes/s", "scope"],
         }
     }
 }
@@ -73,6 +76,7 @@ type Rows = Outcome<Partial<Vec<Cell>>>;
 struct RateMeter {
     before: BTreeMap<String, (Instant, i64)>,
     now: BTreeMap<String, (Instant, i64)>,
+    paths: PathRates,
 }
 
 impl RateMeter {
@@ -86,13 +90,18 @@ impl RateMeter {
 
     fn look(&mut self, info: &ServerInfo, only: Option<View>) -> Vec<(View, Rows)> {
         self.before = std::mem::take(&mut self.now);
+        if only.is_some_and(|view| view != View::Paths) {
+            self.paths = PathRates::default();
+        }
         let mut rows = |view| match view {
             View::Members => Ok(self.members(info)),
             View::Operations => self.operations(info),
             View::Clients => self.clients(info),
-            View::Paths => info.hot_paths().map(|Partial { items, gaps }| {
-                let row =
-                    |hot: HotPath| vec![Cell::Fraction(hot.reads), Cell::Fraction(hot.writes), Cell::text(hot.path)];
+            View::Paths => self.paths.take(info).map(|Partial { items, gaps }| {
+                let row = |HotPath { path, reads, writes, bytes, is_family }| {
+                    let scope = Cell::text(if is_family { "children" } else { "znode" });
+                    vec![Cell::Fraction(reads), Cell::Fraction(writes), Cell::text(path), size(bytes), scope]
+                };
                 Partial { items: items.into_iter().map(row).collect(), gaps }
             }),
         };
@@ -133,8 +142,9 @@ impl RateMeter {
         };
         let Partial { items, gaps } =
             info.gather("mntr", |member, answer| vec![(member.to_string(), counts(answer))]).or_else(|failure| {
-                let (admin, answer) = info.monitor().ok_or(failure)?;
-                Ok::<_, Failure>(Partial { items: vec![(admin, counts(&answer))], gaps: Vec::new() })
+                let Partial { items, gaps } = info.monitor().ok_or(failure)?;
+                let items = items.into_iter().map(|(admin, answer)| (admin, counts(&answer))).collect();
+                Ok::<_, Failure>(Partial { items, gaps })
             })?;
         let row = |(member, counts): (String, [Option<i64>; 4])| {
             let rates =
@@ -146,10 +156,12 @@ impl RateMeter {
 
     fn clients(&mut self, info: &ServerInfo) -> Rows {
         let Partial { items, gaps } = info.clients()?;
-        let mut rated: Vec<_> =
-            items.into_iter().map(|peer| (self.rate(peer.session.clone(), Some(peer.received)), peer)).collect();
-        rated.sort_by(|one, other| other.0.unwrap_or(0.0).total_cmp(&one.0.unwrap_or(0.0)));
-        let row = |(rate, peer): (Option<f64>, ClientInfo)| {
+        let mut rated = Vec::from_iter(items.into_iter().map(|peer| {
+            let bytes = self.rate(format!("{} bytes", peer.session), peer.bytes);
+            ([self.rate(peer.session.clone(), Some(peer.received)), bytes], peer)
+        }));
+        sort_by_share(&mut rated, |it| it.0);
+        let row = |([rate, bytes], peer): ([Option<f64>; 2], ClientInfo)| {
             let [host, user, session, last] =
                 [&peer.host, &peer.users.join(","), &peer.session, &peer.last_op].map(|text| who::known(text));
             vec![
@@ -161,6 +173,7 @@ impl RateMeter {
                 Cell::Fraction(peer.latency_ms),
                 last,
                 who::member(&peer),
+                size(bytes),
             ]
         };
         Ok(Partial { items: rated.into_iter().map(row).collect(), gaps })
@@ -173,6 +186,10 @@ fn number(answer: &str, name: &str) -> Option<i64> {
 
 fn fraction(number: Option<f64>) -> Cell {
     number.map_or(Cell::None, Cell::Fraction)
+}
+
+fn size(bytes: Option<f64>) -> Cell {
+    bytes.map_or(Cell::None, |bytes| Cell::Size(bytes.round() as i64))
 }
 
 /// The name and the version of a server, from its answer to `srvr`.
@@ -190,13 +207,13 @@ pub fn top(shell: &Shell, args: &Top) -> Outcome {
     let _catch = SignalGuard::all();
     if args.once || out.format != Format::Table || !io::stdin().is_terminal() || !io::stdout().is_terminal() {
         meter.look(&info, args.view);
-        pause(interval, || None::<()>)?;
+        pause(interval, || meter.paths.poll_if_due(&info), || None::<()>)?;
         return print(out, meter.look(&info, args.view));
     }
     let (_screen, mut view) = (Screen::enter(out)?, args.view);
     loop {
         draw(out, meter.look(&info, view))?;
-        view = match pause(interval, Screen::key)? {
+        view = match pause(interval, || meter.paths.poll_if_due(&info), Screen::key)? {
             Some(b'q') => return Ok(()),
             Some(key) => View::value_variants().iter().copied().find(|view| view.name().starts_with(char::from(key))),
             None => view,
@@ -205,9 +222,10 @@ pub fn top(shell: &Shell, args: &Top) -> Outcome {
 }
 
 /// Ends early when `news` has something.
-fn pause<T>(time: Duration, news: impl Fn() -> Option<T>) -> Outcome<Option<T>> {
+fn pause<T>(time: Duration, mut meanwhile: impl FnMut(), news: impl Fn() -> Option<T>) -> Outcome<Option<T>> {
     let (began, mut found) = (Instant::now(), None);
     while found.is_none() && began.elapsed() < time {
+        meanwhile();
         std::thread::sleep(POLL_INTERVAL);
         signals::check()?;
         found = news();
@@ -241,8 +259,9 @@ fn draw(out: Output, views: Vec<(View, Rows)>) -> Outcome {
                 if view == View::Clients {
                     items.truncate(height.saturating_sub(lines.len() + 2) / (count - at));
                 }
+                // Above the table, which the screen may cut off.
+                lines.extend(gaps.iter().map(|gap| out.paint(Style::Yellow, &text::sanitize(gap, ""))));
                 lines.extend(out.render_table(view.keys(), &items));
-                lines.extend(gaps.first().map(|gap| out.paint(Style::Yellow, gap)));
             }
             Err(failure) => lines.push(out.paint(Style::Dim, &format!("No {}: {failure}.", view.name()))),
         }

@@ -1,0 +1,96 @@
+//! The hot paths of the ensemble. Every member applies all writes, but serves only its own clients' reads, so the other
+//! members are asked for their reads.
+
+use axum::extract::Query;
+use ringkeeper_state::tree::AncestorAcls;
+use ringkeeper_wire::base::limits;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::activity::{self, SHOWN, WINDOW_SECONDS};
+use super::members::{Gathered, Missing};
+use super::path_load::{self, Load};
+use super::user::User;
+use super::{Answer, bad_request, compute};
+use crate::control::Failure;
+
+/// How many paths one member sends to another.
+const SENT_MAX: usize = 1000;
+
+pub(super) type GuardedLoad = (String, AncestorAcls, Load);
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Selection {
+    pub filter: String,
+    /// Rates are means over so many seconds. With it, an answer waits for the first samples.
+    pub seconds: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct MemberReads {
+    paths: Vec<(String, Load)>,
+    /// The request had no login, and ACLs hide some paths from it.
+    needs_login: bool,
+}
+
+async fn admit(user: &User, selection: &Selection) -> Result<(), Failure> {
+    user.read("/").await?;
+    match selection.seconds {
+        None | Some(1..=WINDOW_SECONDS) => Ok(()),
+        Some(_) => Err(bad_request(format!("seconds must be between 1 and {WINDOW_SECONDS}"))),
+    }
+}
+
+pub(super) async fn reads_at_this_member(user: User, Query(selection): Query<Selection>) -> Answer {
+    admit(&user, &selection).await?;
+    let activity = activity::current(&user.console, selection.seconds).await;
+    compute(move || {
+        let reads = activity.loads(selection.seconds).filter(|(sample, _)| sample.is_read());
+        let (shown, hidden): (Vec<_>, Vec<_>) = reads.partition(|(sample, _)| user.finds(&sample.guards, "/"));
+        let paths = path_load::thinned(shown.into_iter().map(|(sample, load)| (&*sample.path, load)), SENT_MAX);
+        let paths = paths.into_iter().map(|(path, load)| (path.to_owned(), load)).collect();
+        user.console.own(MemberReads { paths, needs_login: !hidden.is_empty() && user.credentials.is_none() })
+    })
+    .await
+}
+
+/// The other members see this member's address and certificate, not the user's. So the ACLs are checked here again.
+async fn reads_at_others(user: &User, seconds: Option<u32>) -> Result<Gathered<GuardedLoad>, Failure> {
+    let (console, mut all) = (&user.console, Gathered { rows: Vec::new(), missing: Vec::new() });
+    let target = seconds.map_or("reads".to_owned(), |seconds| format!("reads?seconds={seconds}"));
+    let options = console.dial_options().await?.admin.clone();
+    for (id, answer) in console.ask_others::<MemberReads>(&target, options, user.credentials.clone()).await? {
+        let mut miss = |why: &str| all.missing.push(Missing { member: id.to_string(), why: why.to_owned() });
+        let Ok(reads) = answer.inspect_err(|why| miss(why)) else { continue };
+        if reads.needs_login && user.credentials.is_some() {
+            miss("ACLs hide some of its reads, because a login is forwarded only over TLS or loopback");
+        }
+        for paths in reads.paths.chunks(limits::CONSOLE_SLICE as usize).map(<[_]>::to_vec) {
+            let guarded = console.slice(0, |shard| {
+                let guard =
+                    |(path, load): (String, Load)| shard.tree().guards(&path).map(|guards| (path, guards, load));
+                Vec::from_iter(paths.into_iter().filter_map(guard))
+            });
+            all.rows.extend(guarded.await?);
+        }
+    }
+    Ok(all)
+}
+
+/// An object with the lists `hot` and `missing`.
+pub(super) async fn of_all(user: User, selection: Selection) -> Result<Value, Failure> {
+    admit(&user, &selection).await?;
+    let Selection { filter, seconds } = selection;
+    let activity = activity::current(&user.console, seconds).await;
+    let key = (seconds, user.credentials.clone());
+    let others = user.console.state.others_reads.get(key, reads_at_others(&user, seconds)).await?;
+    Ok(compute(move || {
+        let own = activity.loads(seconds).map(|(sample, load)| (&*sample.path, &sample.guards, load));
+        let all = own.chain(others.rows.iter().map(|(path, guards, load)| (&**path, guards, *load)));
+        let shown = all.filter(|(path, guards, _)| path.contains(&filter) && user.finds(guards, "/"));
+        let rows = path_load::grouped(shown.map(|(path, _, load)| (path, load)));
+        json!({ "hot": Vec::from_iter(rows.take(SHOWN)), "missing": others.missing })
+    })
+    .await)
+}

@@ -1,0 +1,91 @@
+//! The mean load of hot paths over an interval of any length. A server keeps its samples for a few seconds only, so a
+//! long interval is put together from several polls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::failure::Outcome;
+use super::server_info::{HotPath, Partial, ServerInfo};
+
+const POLL_EVERY: Duration = Duration::from_secs(3);
+/// A poll asks for the mean of at least and at most so many seconds.
+const POLL_SECONDS: (u32, u32) = (2, 10);
+const SHOWN: usize = 50;
+
+#[derive(Default)]
+pub struct PathRates {
+    polled: Option<Instant>,
+    seconds: f64,
+    /// Reads, writes and bytes in those seconds. Older servers report no bytes.
+    counts: BTreeMap<(String, bool), (f64, f64, Option<f64>)>,
+    gaps: BTreeSet<String>,
+}
+
+impl PathRates {
+    /// To be called often during an interval. Does nothing before the first [`PathRates::take`].
+    pub fn poll_if_due(&mut self, info: &ServerInfo) {
+        if self.polled.is_some_and(|then| then.elapsed() >= POLL_EVERY)
+            && let Err(failure) = self.poll(info)
+        {
+            self.gaps.insert(format!("a part of the interval is missing: {failure}"));
+        }
+    }
+
+    fn poll(&mut self, info: &ServerInfo) -> Outcome {
+        let elapsed = self.polled.replace(Instant::now()).map(|then| then.elapsed().as_secs_f64());
+        let found = info.hot_paths(elapsed.map(|it| (it.round() as u32).clamp(POLL_SECONDS.0, POLL_SECONDS.1)))?;
+        self.gaps.extend(found.gaps);
+        self.add(found.items, elapsed.unwrap_or(1.0));
+        Ok(())
+    }
+
+    fn add(&mut self, paths: Vec<HotPath>, seconds: f64) {
+        self.seconds += seconds;
+        for hot in paths {
+            let (reads, writes, bytes) = self.counts.entry((hot.path, hot.is_family)).or_default();
+            *reads += hot.reads * seconds;
+            *writes += hot.writes * seconds;
+            *bytes = hot.bytes.map(|rate| bytes.unwrap_or(0.0) + rate * seconds);
+        }
+    }
+
+    /// Ends an interval and begins the next.
+    pub fn take(&mut self, info: &ServerInfo) -> Outcome<Partial<HotPath>> {
+        let outcome = self.poll(info);
+        let ended = std::mem::replace(self, PathRates { polled: self.polled, ..PathRates::default() });
+        outcome.map(|()| ended.means())
+    }
+
+    fn means(self) -> Partial<HotPath> {
+        let rate = |count: f64| count / self.seconds;
+        let mut items = Vec::from_iter(self.counts.into_iter().map(|((path, is_family), (reads, writes, bytes))| {
+            HotPath { path, is_family, reads: rate(reads), writes: rate(writes), bytes: bytes.map(rate) }
+        }));
+        sort_by_share(&mut items, |it| [Some(it.reads + it.writes), it.bytes]);
+        items.truncate(SHOWN);
+        Partial { items, gaps: Vec::from_iter(self.gaps) }
+    }
+}
+
+/// `load` gives requests and bytes. The largest share of either comes first, so a few large reads are not overlooked.
+pub fn sort_by_share<T>(items: &mut [T], load: impl Fn(&T) -> [Option<f64>; 2]) {
+    let totals: [f64; 2] = [0, 1].map(|at| items.iter().filter_map(|it| load(it)[at]).sum());
+    let share =
+        |it: &T| load(it).into_iter().zip(totals).filter_map(|(part, all)| Some(part? / all)).fold(0.0, f64::max);
+    items.sort_by(|one, other| share(other).total_cmp(&share(one)));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn polls_count_by_their_duration_and_bytes_rank_too() {
+        let hot = |path: &str, reads, bytes| HotPath { path: path.into(), is_family: false, reads, writes: 0.0, bytes };
+        let mut rates = PathRates::default();
+        rates.add(vec![hot("/busy", 40.0, Some(40.0))], 3.0);
+        rates.add(vec![hot("/busy", 8.0, Some(8.0)), hot("/large", 4.0, Some(4e6))], 1.0);
+        let means = Vec::from_iter(rates.means().items.into_iter().map(|it| (it.reads, it.bytes)));
+        assert_eq!(means, [(1.0, Some(1e6)), (32.0, Some(32.0))]);
+    }
+}
