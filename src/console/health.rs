@@ -5,6 +5,7 @@ use axum::Json;
 use ringkeeper_config::{EffectiveSetting, NoticeLevel};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Report, SurveyKind};
+use ringkeeper_state::tree::Quantity;
 use ringkeeper_wire::base::Perms;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -13,6 +14,7 @@ use super::charts::{HOUR_MS, Point, total};
 use super::ensemble::{self, Ensemble};
 use super::user::User;
 use super::{Answer, forbidden, locked};
+use crate::control::znode_limits::{LimitUsage, LimitUsages};
 use crate::control::{Failure, readiness};
 
 #[derive(Clone, Copy, PartialEq, Debug, Serialize)]
@@ -53,11 +55,12 @@ const CHECKS: &[Check] = &[
     ("Members", Level::Warning, members, "RingkeeperMemberBehind", "Look at that member's log, its disk and its network."),
     ("Elections", Level::Warning, elections, "RingkeeperFrequentElections", "The page Ensemble has the cause of each."),
     ("Disk sync", Level::Warning, sync, "RingkeeperSlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
-    ("Disk space", Level::Bad, space, "RingkeeperDiskFillsUp", "Set autopurge.purgeInterval, or make room."),
+    ("Disk space", Level::Bad, space, "RingkeeperDiskFillsUp", "Set autopurge.purgeInterval, or free disk space."),
     ("Memory", Level::Warning, memory, "RingkeeperTreeFillsUp", "Delete znodes, or give every member more memory."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
-    ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Replace the key store."),
+    ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
+    ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Restart no member. Correct the key store or the trust store."),
     ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
 
@@ -72,7 +75,8 @@ impl Observations<'_> {
 
 fn ready(observed: &Observations<'_>) -> Verdict {
     let (is_ready, reason) = readiness(&observed.report.replica);
-    Some((!is_ready, reason.to_owned()))
+    let cause = observed.report.replica.member.as_ref().and_then(|it| it.no_quorum_reason.as_ref());
+    Some((!is_ready, cause.map_or(reason.to_owned(), |cause| format!("{reason}: {cause}"))))
 }
 
 fn quorum(observed: &Observations<'_>) -> Verdict {
@@ -138,7 +142,16 @@ fn certificates(observed: &Observations<'_>) -> Verdict {
     let gauges = observed.report.replica.host.gauges.iter();
     let days =
         gauges.filter(|it| it.0.ends_with("certificate_expires_in_s")).map(|it| it.1.div_euclid(86_400)).min()?;
-    Some((days < 14, if days < 0 { "one has expired".to_owned() } else { format!("the first expires in {days} days") }))
+    let name = observed.report.replica.host.first_expiring_certificate.as_deref().unwrap_or("a certificate");
+    Some((days < 14, if days < 0 { format!("{name} has expired") } else { format!("{name} expires in {days} days") }))
+}
+
+fn certificate_trust(observed: &Observations<'_>) -> Verdict {
+    let host = &observed.report.replica.host;
+    host.gauges.iter().any(|it| it.0 == "certificate_problems").then(|| match &host.certificate_problems[..] {
+        [] => (false, "no handshake between members is known to fail".to_owned()),
+        problems => (true, problems.join("; ")),
+    })
 }
 
 fn clocks(observed: &Observations<'_>) -> Verdict {
@@ -167,11 +180,11 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     let ensemble = ensemble::current(console).await?;
     let report =
         console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
-    let long_value = long_value(user).await?;
+    let usages = control.limit_usages().await?;
     let mut points = locked(&console.state.samples.points);
     let mut findings =
         findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
-    findings.extend(long_value);
+    findings.extend(znode_limits(user, &usages));
     let warning = |detail| Finding {
         level: Level::Warning,
         title: "Configuration",
@@ -190,18 +203,60 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     Ok(findings)
 }
 
-async fn long_value(user: &User) -> Result<Option<Finding>, Failure> {
-    let limit = user.console.control.config.client.jute_max_buffer_bytes as usize;
-    let found = user.console.slice(0, move |shard| {
-        shard.tree().longest_value_above(limit).map(|node| (node.path().to_owned(), node.znode().data_len()))
-    });
-    Ok(found.await?.map(|(path, bytes)| Finding {
-        level: Level::Warning,
-        title: "Long values",
-        detail: format!("{path:.256} has {bytes} bytes, and jute.maxbuffer is {limit}"),
-        advice: "Raise the setting on all members, or shorten the value. More: `ringkeeper explain RK4009`".to_owned(),
-        topic: "limits",
-    }))
+/// For each quantity, one warning that names the znodes closest to the limit.
+fn znode_limits(user: &User, found: &LimitUsages) -> Vec<Finding> {
+    const NAMED_MAX: usize = 3;
+    const SIZE: &str = "RingkeeperZnodeNearMaxBuffer";
+    const COUNTER: &str = "RingkeeperCounterNearOverflow";
+    let limit = user.console.control.config.client.jute_max_buffer_bytes;
+    let describe = |usage: &LimitUsage| {
+        let path = usage.path_for(|list| user.may_read(list));
+        let (path, percent) =
+            (path.as_deref().unwrap_or("a znode that ACLs hide from you"), (100.0 * usage.ratio) as u64);
+        match usage.quantity {
+            Quantity::Value => format!("{path} has {} bytes, and jute.maxbuffer is {limit}", usage.amount),
+            Quantity::Listing => format!("listing {path} takes {percent} % of jute.maxbuffer"),
+            _ if usage.ratio >= 1.0 => format!("{path} has overflowed to negative numbers"),
+            _ => format!("{path} is at {percent} % of 2^31"),
+        }
+    };
+    let warning = |quantity| {
+        let recreate = "Stop the znode's clients, then delete it and create it again.";
+        let (title, topic, advice) = match quantity {
+            Quantity::Value => {
+                ("Long values", SIZE, "Shorten the value, or raise jute.maxbuffer on all members and clients.")
+            }
+            Quantity::Listing => {
+                ("Long listings", SIZE, "Delete children, or raise jute.maxbuffer on all members and clients.")
+            }
+            Quantity::Sequence => ("Sequence counters", COUNTER, recreate),
+            Quantity::Version => ("Data versions", COUNTER, recreate),
+            Quantity::AclVersion => ("ACL versions", COUNTER, recreate),
+        };
+        let mut near = found.usages.iter().filter(|it| it.quantity == quantity && it.is_near());
+        let mut details = Vec::from_iter(near.by_ref().take(NAMED_MAX).map(describe));
+        details.extend(near.next().map(|_| "there are more".to_owned()));
+        let advice = format!("{advice} More: `ringkeeper help {topic}`");
+        (!details.is_empty()).then(|| Finding {
+            level: Level::Warning,
+            title,
+            detail: details.join("; "),
+            advice,
+            topic,
+        })
+    };
+    let mut findings = Vec::from_iter(Quantity::ALL.into_iter().filter_map(warning));
+    if findings.is_empty() && found.is_complete {
+        let detail = "no znode is near jute.maxbuffer, and no counter near 2^31".to_owned();
+        findings.push(Finding {
+            level: Level::Good,
+            title: "Znode limits",
+            detail,
+            advice: String::new(),
+            topic: SIZE,
+        });
+    }
+    findings
 }
 
 fn notices(user: &User, level: NoticeLevel) -> impl Iterator<Item = String> {

@@ -14,7 +14,7 @@ tests:
         eval_time: 5m
         exp_alerts:
           - exp_labels: {severity: critical, job: bad}
-            exp_annotations: {summary: "No member of bad has a leader. Nothing can be written.", runbook: ringkeeper help RingkeeperNoLeader}
+            exp_annotations: {summary: "No member of bad has a leader. Reads and writes have stopped.", runbook: ringkeeper help RingkeeperNoLeader}
 
   - interval: 1m
     input_series:
@@ -65,9 +65,9 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, instance: bad2}
-            exp_annotations: {summary: "bad2 has fallen behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
+            exp_annotations: {summary: "bad2 lags behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
           - exp_labels: {severity: warning, job: bad, instance: bad3}
-            exp_annotations: {summary: "bad3 has fallen behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
+            exp_annotations: {summary: "bad3 lags behind the rest of its ensemble.", runbook: ringkeeper help RingkeeperMemberBehind}
 
   - interval: 1m
     input_series:
@@ -101,7 +101,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, instance: bad1, quantile: "0.99"}
-            exp_annotations: {summary: "Synced writes of bad1 take more than 100 ms at the 99th percentile.", runbook: ringkeeper help RingkeeperSlowDisk}
+            exp_annotations: {summary: "Journal fsyncs of bad1 take more than 100 ms at the 99th percentile.", runbook: ringkeeper help RingkeeperSlowDisk}
 
   - interval: 1m
     input_series:
@@ -133,12 +133,12 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, instance: bad1}
-            exp_annotations: {summary: "The tree of bad1 takes more than 80 % of its limit.", runbook: ringkeeper help RingkeeperTreeFillsUp}
+            exp_annotations: {summary: "The tree of bad1 takes more than 80 % of its memory limit.", runbook: ringkeeper help RingkeeperTreeFillsUp}
       - alertname: RingkeeperTreeIsFull
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, job: bad, instance: bad1}
-            exp_annotations: {summary: "bad1 refuses writes, because its tree is full.", runbook: ringkeeper help RingkeeperTreeIsFull}
+            exp_annotations: {summary: "bad1 rejects writes, because its znodes have reached the memory limit.", runbook: ringkeeper help RingkeeperTreeIsFull}
 
   - interval: 1m
     input_series:
@@ -151,12 +151,12 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, instance: bad1}
-            exp_annotations: {summary: "A disk of bad1 is running out of room.", runbook: ringkeeper help RingkeeperDiskLow}
+            exp_annotations: {summary: "A disk of bad1 is low on free space.", runbook: ringkeeper help RingkeeperDiskLow}
       - alertname: RingkeeperDiskFull
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: critical, job: bad, instance: bad1}
-            exp_annotations: {summary: "bad1 waits for room on its disk.", runbook: ringkeeper help RingkeeperDiskFull}
+            exp_annotations: {summary: "bad1 has a full disk and accepts no writes.", runbook: ringkeeper help RingkeeperDiskFull}
 
   - interval: 1m
     input_series:
@@ -239,4 +239,47 @@ tests:
         eval_time: 50m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad}
-            exp_annotations: {summary: "The history of bad reaches back less than 15 minutes.", runbook: ringkeeper help RingkeeperHistoryIsShort}
+            exp_annotations: {summary: "The history of bad covers less than 15 minutes.", runbook: ringkeeper help RingkeeperHistoryIsShort}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_znode_limit_ratio{job="bad", instance="bad1", kind="listing", path="/queue"}', values: "0.9x10 stale"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="bad", instance="bad2", kind="listing", path="/queue"}', values: "0.85x10 stale"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="bad", instance="bad1", kind="value"}', values: "0.8x10 0.1"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="bad", instance="bad1", kind="sequence", path="/locks"}', values: "0.95x10"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="bad", instance="bad1", kind="version", path="/state"}', values: "0.8x10"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="good", instance="good1", kind="value"}', values: "0.79x10"}
+      - {series: 'ringkeeper_znode_limit_ratio{job="good", instance="good1", kind="version"}', values: "0.79x10"}
+      - {series: 'certificate_problems{job="bad", instance="bad1"}', values: "2x10"}
+      - {series: 'certificate_problems{job="good", instance="good1"}', values: "0x7 1 0"}
+    alert_rule_test:
+      - alertname: RingkeeperZnodeNearMaxBuffer
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, kind: listing, path: /queue}
+            exp_annotations:
+              summary: "The listing of /queue in bad is at 90% of jute.maxbuffer."
+              runbook: ringkeeper help RingkeeperZnodeNearMaxBuffer
+          - exp_labels: {severity: warning, job: bad, kind: value}
+            exp_annotations:
+              summary: "The value of a protected znode in bad is at 80% of jute.maxbuffer."
+              runbook: ringkeeper help RingkeeperZnodeNearMaxBuffer
+      - {alertname: RingkeeperZnodeNearMaxBuffer, eval_time: 12m, exp_alerts: []}
+      - alertname: RingkeeperCounterNearOverflow
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, kind: sequence, path: /locks}
+            exp_annotations:
+              summary: "The sequence counter of /locks in bad is at 95% of 2^31."
+              runbook: ringkeeper help RingkeeperCounterNearOverflow
+          - exp_labels: {severity: warning, job: bad, kind: version, path: /state}
+            exp_annotations:
+              summary: "The version counter of /state in bad is at 80% of 2^31."
+              runbook: ringkeeper help RingkeeperCounterNearOverflow
+      - alertname: RingkeeperCertificateRejected
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations:
+              summary: "bad1 would fail its next TLS handshake with a member, or cannot load a changed store."
+              runbook: ringkeeper help RingkeeperCertificateRejected

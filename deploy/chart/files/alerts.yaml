@@ -9,7 +9,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No member of {{ $labels.job }} has a leader. Nothing can be written."
+          summary: "No member of {{ $labels.job }} has a leader. Reads and writes have stopped."
           runbook: ringkeeper help RingkeeperNoLeader
 
       - alert: RingkeeperMemberDown
@@ -41,7 +41,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has fallen behind the rest of its ensemble."
+          summary: "{{ $labels.instance }} lags behind the rest of its ensemble."
           runbook: ringkeeper help RingkeeperMemberBehind
 
       - alert: RingkeeperFrequentElections
@@ -58,7 +58,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Synced writes of {{ $labels.instance }} take more than 100 ms at the 99th percentile."
+          summary: "Journal fsyncs of {{ $labels.instance }} take more than 100 ms at the 99th percentile."
           runbook: ringkeeper help RingkeeperSlowDisk
 
       - alert: RingkeeperDiskFillsUp
@@ -78,7 +78,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The tree of {{ $labels.instance }} takes more than 80 % of its limit."
+          summary: "The tree of {{ $labels.instance }} takes more than 80 % of its memory limit."
           runbook: ringkeeper help RingkeeperTreeFillsUp
 
       - alert: RingkeeperTreeIsFull
@@ -86,7 +86,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses writes, because its tree is full."
+          summary: "{{ $labels.instance }} rejects writes, because its znodes have reached the memory limit."
           runbook: ringkeeper help RingkeeperTreeIsFull
 
       - alert: RingkeeperBackupStopped
@@ -108,7 +108,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The history of {{ $labels.job }} reaches back less than 15 minutes."
+          summary: "The history of {{ $labels.job }} covers less than 15 minutes."
           runbook: ringkeeper help RingkeeperHistoryIsShort
 
       - alert: RingkeeperDiskLow
@@ -116,7 +116,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A disk of {{ $labels.instance }} is running out of room."
+          summary: "A disk of {{ $labels.instance }} is low on free space."
           runbook: ringkeeper help RingkeeperDiskLow
 
       - alert: RingkeeperDiskFull
@@ -124,7 +124,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} waits for room on its disk."
+          summary: "{{ $labels.instance }} has a full disk and accepts no writes."
           runbook: ringkeeper help RingkeeperDiskFull
 
       - alert: RingkeeperSessionsExpiring
@@ -164,3 +164,30 @@ groups:
         annotations:
           summary: "The clocks of the members of {{ $labels.job }} are more than two seconds apart."
           runbook: ringkeeper help RingkeeperClocksDiffer
+
+      - alert: RingkeeperCertificateRejected
+        expr: certificate_problems > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} would fail its next TLS handshake with a member, or cannot load a changed store."
+          runbook: ringkeeper help RingkeeperCertificateRejected
+
+      - alert: RingkeeperZnodeNearMaxBuffer
+        expr: max by (job, namespace, kind, path) (ringkeeper_znode_limit_ratio{kind=~"value|listing"}) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.kind }} of {{ or $labels.path `a protected znode` }} in {{ $labels.job }} is at {{ $value | humanizePercentage }} of jute.maxbuffer."
+          runbook: ringkeeper help RingkeeperZnodeNearMaxBuffer
+
+      - alert: RingkeeperCounterNearOverflow
+        expr: max by (job, namespace, kind, path) (ringkeeper_znode_limit_ratio{kind=~"sequence|version|acl_version"}) >= 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.kind }} counter of {{ or $labels.path `a protected znode` }} in {{ $labels.job }} is at {{ $value | humanizePercentage }} of 2^31."
+          runbook: ringkeeper help RingkeeperCounterNearOverflow

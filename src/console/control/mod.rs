@@ -32,6 +32,7 @@ mod routes;
 mod scrape;
 mod slow;
 mod transactions;
+pub(crate) mod znode_limits;
 
 use std::io;
 use std::sync::Arc;
@@ -59,6 +60,7 @@ pub struct Control {
     pub config: Arc<Config>,
     pub auth: Arc<AuthRules>,
     scrapes: Arc<scrape::Scrapes>,
+    scanner: Arc<znode_limits::Scanner>,
     /// Permits for long answers.
     lists: Arc<Semaphore>,
     /// Held while a file is looked at.
@@ -96,6 +98,7 @@ pub fn start(
         config: Arc::new(config.clone()),
         auth: Arc::new(auth),
         scrapes: Arc::new(scrape::Scrapes::new(&config.http)),
+        scanner: Arc::default(),
         lists: Arc::new(Semaphore::new(limits::HTTP_LISTS_MAX)),
         disk: Arc::default(),
         snapshots: rate_limit::RateLimiter::default(),
@@ -109,6 +112,7 @@ pub fn start(
         .max_blocking_threads(8)
         .thread_name("control-work")
         .build()?;
+    runtime.spawn(control.scanner.clone().run(control.machines.clone()));
     for http_listener in listeners {
         let _inside = runtime.enter();
         let pages = if http_listener.purpose == Purpose::Admin { pages(&control) } else { Router::new() };

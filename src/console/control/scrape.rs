@@ -1,5 +1,6 @@
 //! `/metrics`.
 
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -7,9 +8,10 @@ use axum::extract::State;
 use axum::http::header;
 use axum::response::IntoResponse;
 use ringkeeper_config::HttpConfig;
-use ringkeeper_machines::admin::{Exporter, Process, scrape_executors};
+use ringkeeper_machines::admin::{Exporter, Process, ZnodeRatios, scrape_executors, scrape_znode_limits};
 use ringkeeper_state::mail::SurveyKind;
-use ringkeeper_wire::base;
+use ringkeeper_state::tree::{Quantity, acl};
+use ringkeeper_wire::base::{self, AclList, Perms};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::{Control, Failure};
@@ -33,13 +35,39 @@ impl Scrapes {
 }
 
 pub(super) async fn metrics(State(control): State<Control>) -> Result<impl IntoResponse, Failure> {
+    let ratios = znode_ratios(&control).await?;
     let report = control.machines.survey(SurveyKind::Metrics).await?;
     let scrapes = &control.scrapes;
     let process = control.config.http.exports_process.then(|| process(scrapes.started_wall)).flatten();
     let now = base::Instant(scrapes.started.elapsed().as_micros() as u64);
     let text = scrapes.exporter.lock().expect("no holder panics").scrape(&report, process.as_ref(), now);
-    let text = text + &scrape_executors(&control.machines.loads());
+    let text = text + &scrape_executors(&control.machines.loads()) + &scrape_znode_limits(&ratios);
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
+}
+
+/// A scrape has no login, so it names only znodes that a client without any identity could find. It names none below
+/// the warning threshold, which keeps the number of series small.
+async fn znode_ratios(control: &Control) -> Result<ZnodeRatios, Failure> {
+    let found = control.limit_usages().await?;
+    let may_name = found.usages.iter().any(|it| it.is_near()) && control.admit_as_client(Vec::new()).await.is_ok();
+    let is_public = |list: &AclList| acl::permits(list, &[], Perms::READ, &control.auth);
+    let kind = |quantity| match quantity {
+        Quantity::Value => "value",
+        Quantity::Listing => "listing",
+        Quantity::Sequence => "sequence",
+        Quantity::Version => "version",
+        Quantity::AclVersion => "acl_version",
+    };
+    let mut ratios = BTreeMap::new();
+    if found.is_complete {
+        ratios.extend(Quantity::ALL.map(|quantity| ((kind(quantity), String::new()), 0.0)));
+    }
+    // The highest ratio of a series is inserted last.
+    for usage in found.usages.iter().rev() {
+        let path = (may_name && usage.is_near()).then(|| usage.path_for(is_public)).flatten();
+        ratios.insert((kind(usage.quantity), path.unwrap_or_default()), usage.ratio);
+    }
+    Ok(ratios)
 }
 
 /// `None` where there is no /proc.

@@ -26,7 +26,7 @@ mod watch_text;
 
 pub use audit::{AuditLine, audit_lines};
 pub use executors::{ExecutorLoad, Work};
-pub use prometheus::{Exporter, Metric, Process, catalogue, scrape_executors};
+pub use prometheus::{Exporter, Metric, Process, ZnodeRatios, catalogue, scrape_executors, scrape_znode_limits};
 pub use render::{not_whitelisted, render};
 pub use ringkeeper_state::words::{KeeperFlags, KeeperWord, Whitelist, Word};
 pub use survey::{Gathered, Survey};

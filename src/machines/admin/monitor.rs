@@ -73,8 +73,8 @@ type NamespaceField = fn(&Metrics) -> &Namespaces;
 
 /// The summaries that each namespace has: name, field, help.
 pub(super) static PER_NAMESPACE: [(&str, NamespaceField, &str); 2] = [
-    ("write_per_namespace", |core| &core.write_per_namespace, "bytes of a write, by top-level znode"),
-    ("read_per_namespace", |core| &core.read_per_namespace, "bytes of a read, by top-level znode"),
+    ("write_per_namespace", |core| &core.write_per_namespace, "bytes per write, by top-level znode"),
+    ("read_per_namespace", |core| &core.read_per_namespace, "bytes per read, by top-level znode"),
 ];
 
 /// The metrics of all cores, to be added up.

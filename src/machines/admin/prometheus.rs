@@ -34,7 +34,7 @@ pub struct Metric {
 /// Every family that a server may export.
 pub fn catalogue() -> Vec<Metric> {
     let page = Exporter::new(false).page(&Report::default(), Some(&Process::default()), Instant(0));
-    [page.families, executors(&[]).families].concat()
+    [page.families, executors(&[]).families, znode_limits(&ZnodeRatios::new()).families].concat()
 }
 
 /// The part of a scrape that no machine knows.
@@ -44,17 +44,33 @@ pub fn scrape_executors(loads: &[ExecutorLoad]) -> String {
 
 fn executors(loads: &[ExecutorLoad]) -> Page {
     let mut page = Page::default();
-    let help = "time in which an executor neither slept nor spun; its rate is the busy share";
+    let help = "time that an executor thread worked, excluding sleep and busy polling; its rate is the utilization";
     page.family("ringkeeper_executor_busy_seconds_total", "counter", help);
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.total.busy.as_secs_f64()));
     page.family("ringkeeper_executor_connections", "gauge", "client connections of an executor");
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.connections));
-    let help = "how long a batch from another executor has waited for this one";
+    let help = "time that a batch of messages waited in this executor's mailbox";
     page.family("ringkeeper_executor_mailbox_wait_seconds", "summary", help);
     for ExecutorLoad { name, total, .. } in loads {
         page.sample("_count", &[("executor", name)], total.mail_batches);
         page.sample("_sum", &[("executor", name)], total.mail_wait.as_secs_f64());
     }
+    page
+}
+
+/// The used fraction of a limit, by its kind and a znode's path.
+pub type ZnodeRatios = BTreeMap<(&'static str, String), f64>;
+
+pub fn scrape_znode_limits(ratios: &ZnodeRatios) -> String {
+    znode_limits(ratios).text
+}
+
+fn znode_limits(ratios: &ZnodeRatios) -> Page {
+    let mut page = Page::default();
+    let help = "a znode's value or child listing as a fraction of jute.maxbuffer, or its sequence counter or version as a \
+                fraction of 2^31; an empty path stands for the highest of all unnamed znodes";
+    page.family("ringkeeper_znode_limit_ratio", "gauge", help);
+    ratios.iter().for_each(|((kind, path), ratio)| page.sample("", &[("kind", kind), ("path", path)], ratio));
     page
 }
 
@@ -96,7 +112,7 @@ impl Exporter {
         for (name, count, help) in cores.counters() {
             page.counter(name, self.counters_end_with_total, help).sample("", &[], count);
         }
-        let help = "writes that a quota has refused, by top-level znode";
+        let help = "writes rejected by a quota, by top-level znode";
         page.counter("quota_exceeded_error_per_namespace", self.counters_end_with_total, help);
         cores.quota_exceeded().into_iter().for_each(|(key, count)| page.sample("", &[("key", key)], count));
         self.summaries(&mut page, &cores, now);
@@ -106,17 +122,17 @@ impl Exporter {
         }
         if let Some(process) = process {
             let host = &report.replica.host;
-            page.family("process_cpu_seconds_total", "counter", "processor time of all threads").sample(
+            page.family("process_cpu_seconds_total", "counter", "CPU time of all threads").sample(
                 "",
                 &[],
                 process.cpu_seconds,
             );
             let mut gauge = |name, help, value: &dyn Display| page.family(name, "gauge", help).sample("", &[], value);
-            gauge("process_resident_memory_bytes", "memory in use", &process.resident_bytes);
-            gauge("process_virtual_memory_bytes", "address space", &process.virtual_bytes);
-            gauge("process_start_time_seconds", "the start, in seconds since 1970", &process.start_seconds);
+            gauge("process_resident_memory_bytes", "resident memory (RSS)", &process.resident_bytes);
+            gauge("process_virtual_memory_bytes", "virtual memory size", &process.virtual_bytes);
+            gauge("process_start_time_seconds", "the process's start, as Unix time", &process.start_seconds);
             gauge("process_open_fds", "open file descriptors", &host.open_file_descriptor_count);
-            gauge("process_max_fds", "file descriptors that the process may have", &host.max_file_descriptor_count);
+            gauge("process_max_fds", "the process's limit of open file descriptors", &host.max_file_descriptor_count);
         }
         page
     }
@@ -151,14 +167,10 @@ impl Exporter {
         }
         let followers = || cores.0.iter().flat_map(|core| &core.followers);
         let name = "ack_latency";
-        page.family(name, "summary", "leader: from a proposal to a follower's acknowledgement, ms; sampled");
+        page.family(name, "summary", "leader: time until a follower acknowledges a proposal, ms; sampled");
         followers().for_each(|(id, it)| put(page, (name, Some(*id)), QUANTILES, it.ack_ms.clone()));
         let name = "learner_handler_qp_size";
-        page.family(
-            name,
-            "summary",
-            "leader: later proposals on their way to a follower when it acknowledges one; sampled",
-        );
+        page.family(name, "summary", "leader: proposals that a follower has not yet acknowledged; sampled");
         followers().for_each(|(id, it)| put(page, (name, Some(*id)), MEDIAN, it.behind.clone()));
         if self.earlier.back().is_none_or(|(at, _)| now.millis_since(*at) >= REMEMBER_EVERY_MS) {
             self.earlier.push_back((now, present));
@@ -170,7 +182,7 @@ fn gauges(page: &mut Page, report: &Report) {
     let (inputs, replica) = (GaugeInputs::of(report), &report.replica);
     let id = replica.member.as_ref().map_or(0, |member| member.me.0).to_string();
     let version = replica.host.version.split(',').next().unwrap_or_default();
-    page.family("ringkeeper_info", "gauge", "always 1; the labels tell the server's id, role and version");
+    page.family("ringkeeper_info", "gauge", "always 1; the labels give the server's id, role and version");
     page.sample("", &[("id", &id), ("role", replica.server_state), ("version", version)], 1);
     for gauge in OWN_GAUGES.iter().chain(GAUGES) {
         page.family(gauge.name, "gauge", gauge.help);

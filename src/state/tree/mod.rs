@@ -13,6 +13,7 @@
 //! | `apply`, `change` | from a transaction to its changes; how a shard's tree follows them |
 //! | `quota`, `digest`, `acl_table` | what `apply` maintains beside the znodes |
 //! | `long_values` | the znodes with the longest values |
+//! | `extremes` | a scan for the znodes that are closest to the limits of the protocol |
 //! | `weight` | the memory that a tree takes |
 //! | `ephemerals` | what a session owns, all of it or in slices |
 //! | `listing` | a znode's children of one moment, in slices |
@@ -31,6 +32,7 @@ mod change;
 mod digest;
 mod edit;
 mod ephemerals;
+mod extremes;
 mod former;
 mod info;
 mod ip;
@@ -51,6 +53,7 @@ mod znode;
 pub use change::Change;
 pub use digest::of as digest_of;
 pub use ephemerals::EphemeralWalk;
+pub use extremes::{Extreme, ExtremesScan, Quantity, REPLY_OVERHEAD_BYTES};
 pub use info::{AncestorAcls, ZnodeInfo};
 pub use listing::Listing;
 pub use loader::TreeLoader;

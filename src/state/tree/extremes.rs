@@ -1,0 +1,186 @@
+//! Finds the znodes with the largest values, child listings and counters, in slices. Writes keep no index for this.
+
+use std::collections::BTreeMap;
+
+use super::slab::NIL;
+use super::store::{Node, Tree, name_start};
+
+/// Znodes kept for each quantity.
+const KEPT: usize = 8;
+/// A parent with more children is not listed in one step. Its names are added up as the scan meets them.
+const NARROW_MAX: usize = 256;
+
+/// A reply's header, one length or count, and a stat.
+pub const REPLY_OVERHEAD_BYTES: u64 = 16 + 4 + 68;
+
+/// A property of a znode that the protocol limits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Quantity {
+    Value,
+    Listing,
+    Sequence,
+    Version,
+    AclVersion,
+}
+
+impl Quantity {
+    pub const ALL: [Quantity; 5] = [Self::Value, Self::Listing, Self::Sequence, Self::Version, Self::AclVersion];
+
+    fn of(self, node: &Node<'_>, names: Names) -> u64 {
+        // An overflowed counter counts on beyond 2^31. /zookeeper/config has the versions -1 from the start.
+        let counter = |number: i32| if number == -1 { 0 } else { u64::from(number.cast_unsigned()) };
+        match self {
+            Quantity::Value => node.znode().data_len() as u64,
+            Quantity::Listing => names.bytes.saturating_mul(node.num_children() as u64) / names.count.max(1),
+            Quantity::Sequence => counter(node.stored_cversion()),
+            Quantity::Version => counter(node.znode().version()),
+            Quantity::AclVersion => counter(node.znode().aversion()),
+        }
+    }
+}
+
+/// The children that a scan has met. Their mean size stays useful while children come and go.
+#[derive(Clone, Copy, Default)]
+struct Names {
+    count: u64,
+    bytes: u64,
+}
+
+impl Names {
+    fn add(&mut self, parent: &Node<'_>, child: &Node<'_>) {
+        self.count += 1;
+        self.bytes += (size_of::<i32>() + child.znode().path_bytes().len() - name_start(parent.znode())) as u64;
+    }
+}
+
+/// A znode that a scan has ranked among the highest.
+pub struct Extreme {
+    pub quantity: Quantity,
+    pub path: Box<str>,
+    names: Names,
+}
+
+impl Extreme {
+    /// The current bytes or count, in constant time. `None` if the znode is deleted.
+    pub fn measure(&self, tree: &Tree) -> Option<u64> {
+        tree.get(&self.path).map(|node| self.quantity.of(&node, self.names))
+    }
+}
+
+struct Ranked {
+    amount: u64,
+    slot: u32,
+    names: Names,
+}
+
+/// Between two slices the tree may change, or be replaced.
+#[derive(Default)]
+pub struct ExtremesScan {
+    next_slot: u32,
+    wide_parents: BTreeMap<u32, Names>,
+    /// By quantity, the highest first.
+    rankings: [Vec<Ranked>; Quantity::ALL.len()],
+}
+
+impl ExtremesScan {
+    /// Visits about `budget` znodes. Returns the result after the last slice.
+    pub fn advance(&mut self, tree: &Tree, budget: usize) -> Option<Vec<Extreme>> {
+        let mut visited = 0;
+        while visited < budget {
+            visited += 1;
+            if self.next_slot < tree.slab.end() {
+                visited += self.visit(tree, self.next_slot);
+                self.next_slot += 1;
+                continue;
+            }
+            // Slots that are added from now on wait for the next scan.
+            self.next_slot = NIL;
+            let Some((slot, names)) = self.wide_parents.pop_first() else { return Some(self.result(tree)) };
+            if let Some(parent) = node_in(tree, slot) {
+                self.rank(Quantity::Listing, slot, &parent, names);
+            }
+        }
+        None
+    }
+
+    /// Returns how many children it has visited, too.
+    fn visit(&mut self, tree: &Tree, slot: u32) -> usize {
+        let Some(node) = node_in(tree, slot) else { return 0 };
+        let parent_slot = tree.slab.at(slot).parent;
+        if let Some(parent) = node_in(tree, parent_slot).filter(|it| it.num_children() > NARROW_MAX) {
+            self.wide_parents.entry(parent_slot).or_default().add(&parent, &node);
+        }
+        let mut names = Names::default();
+        if node.num_children() <= NARROW_MAX {
+            tree.child_nodes(&node).for_each(|child| names.add(&node, &child));
+        }
+        for quantity in Quantity::ALL {
+            self.rank(quantity, slot, &node, names);
+        }
+        names.count as usize
+    }
+
+    fn rank(&mut self, quantity: Quantity, slot: u32, node: &Node<'_>, names: Names) {
+        let (amount, ranking) = (quantity.of(node, names), &mut self.rankings[quantity as usize]);
+        if amount > ranking.get(KEPT - 1).map_or(0, |last| last.amount) {
+            ranking.retain(|it| it.slot != slot);
+            ranking.insert(ranking.partition_point(|it| it.amount >= amount), Ranked { amount, slot, names });
+            ranking.truncate(KEPT);
+        }
+    }
+
+    fn result(&self, tree: &Tree) -> Vec<Extreme> {
+        let extremes = |quantity: Quantity| {
+            self.rankings[quantity as usize].iter().filter_map(move |it| {
+                Some(Extreme { quantity, path: node_in(tree, it.slot)?.path().into(), names: it.names })
+            })
+        };
+        Quantity::ALL.into_iter().flat_map(extremes).collect()
+    }
+}
+
+fn node_in(tree: &Tree, slot: u32) -> Option<Node<'_>> {
+    (slot < tree.slab.end() && tree.slab.at(slot).node.is_some()).then(|| tree.node_at(slot))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tree::{Meta, TreeRules, Znode};
+
+    fn grown() -> Tree {
+        let mut tree = Tree::new(TreeRules::default());
+        let mut add =
+            |path: &str, version| tree.insert_builtin(&Znode::new(&Meta { version, ..Meta::default() }, path, None));
+        add("/wide", i32::MIN);
+        add("/narrow", 0);
+        (0..1000).for_each(|number| add(&format!("/wide/{number}"), number));
+        (0..10).for_each(|number| add(&format!("/narrow/{number:0100}"), 0));
+        tree
+    }
+
+    #[test]
+    fn slices_of_any_size_find_the_same_extremes() {
+        let tree = grown();
+        for budget in [1, 7, 300, 5000] {
+            let mut scan = ExtremesScan::default();
+            let (slices, found) = (1..5000).find_map(|count| Some((count, scan.advance(&tree, budget)?))).unwrap();
+            assert!(slices >= 1000 / budget);
+            let of = |quantity| {
+                let found = found.iter().filter(|it| it.quantity == quantity);
+                Vec::from_iter(found.map(|it| (&*it.path, it.measure(&tree).unwrap())))
+            };
+            assert_eq!(of(Quantity::Listing)[..2], [("/wide", 10 * 5 + 90 * 6 + 900 * 7), ("/narrow", 1040)]);
+            assert_eq!(of(Quantity::Version)[..2], [("/wide", 1 << 31), ("/wide/999", 999)]);
+            assert_eq!((of(Quantity::Version).len(), of(Quantity::AclVersion).len()), (KEPT, 0));
+        }
+    }
+
+    #[test]
+    fn a_scan_survives_the_replacement_of_its_tree() {
+        let mut scan = ExtremesScan::default();
+        assert!(scan.advance(&grown(), 500).is_none());
+        let found = scan.advance(&Tree::new(TreeRules::default()), 500).unwrap();
+        assert!(found.iter().all(|it| ["/", "/zookeeper"].contains(&&*it.path)));
+    }
+}
