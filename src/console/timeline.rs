@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_state::mail::ReplicaReport;
+use ringkeeper_state::mail::{ElectionReport, ReplicaReport};
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_zab::View;
 use serde::{Deserialize, Serialize};
@@ -47,6 +47,8 @@ pub(super) struct Timeline {
     /// The oldest is the first.
     pub events: Vec<Event>,
     list: Option<BTreeMap<ServerId, String>>,
+    /// When this member, as the leader, last saw a link of each voter.
+    last_linked: BTreeMap<ServerId, i64>,
 }
 
 impl Timeline {
@@ -85,12 +87,28 @@ impl Timeline {
         let Some(leading) = member.leading.as_ref().filter(|_| member.is_in_quorum()) else { return };
         for id in view.voters() {
             let learner = leading.learners.iter().find(|it| it.server == id);
+            self.last_linked.extend(learner.map(|_| (id, at)));
             // One that merely lags keeps its state.
             if id == member.me || learner.is_some_and(|it| it.synced) {
                 self.note(at, id.to_string(), true, true);
             } else if learner.is_none() && leading.uptime_ms > GRACE_MS {
-                self.note(at, id.to_string(), false, true);
+                self.note_down(at, id, member.elections.iter().next_back());
             }
+        }
+    }
+
+    /// A former leader that has not joined its successor went down when the election began, not when the grace period
+    /// ended. This replaces what a roll call has noted meanwhile.
+    fn note_down(&mut self, at: i64, id: ServerId, election: Option<&ElectionReport>) {
+        let member = id.to_string();
+        let began = election.filter(|it| it.former == Some(id)).map(|it| it.began.0);
+        match began.filter(|began| self.last_linked.get(&id).is_none_or(|linked| linked < began)) {
+            Some(began)
+                if self.events.iter().all(|it| it.member != member || it.at < began || it.kind == Kind::Down) =>
+            {
+                self.merge([Event { at: began - 1, kind: Kind::Down, member, line: None, is_exact: true }]);
+            }
+            _ => self.note(at, member, false, true),
         }
     }
 
@@ -127,6 +145,20 @@ mod tests {
         assert_eq!(follower.down("3"), None);
         (0..200).for_each(|at| follower.note(at, "2".into(), at % 2 == 0, false));
         assert_eq!(follower.events.len(), KEPT);
+    }
+
+    #[test]
+    fn a_lost_leader_goes_down_before_the_election_unless_it_has_rejoined() {
+        let (old, began) = (ServerId(3), ringkeeper_wire::base::WallMs(100));
+        let election = ElectionReport { began, cause: "".into(), former: Some(old), elected: None };
+        let (mut lost, mut rejoined) = (Timeline::default(), Timeline::default());
+        lost.note(2000, "3".into(), false, false);
+        rejoined.last_linked.insert(old, 2000);
+        for at in [5000, 7000] {
+            lost.note_down(at, old, Some(&election));
+            rejoined.note_down(at, old, Some(&election));
+        }
+        assert_eq!([told(&lost), told(&rejoined)], [[(99, "3", Kind::Down)], [(5000, "3", Kind::Down)]]);
     }
 
     #[test]

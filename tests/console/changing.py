@@ -222,7 +222,7 @@ def settings_say_who_may_do_what(_, browser):
         assert api(server, "create", creation("/a"))[0] == 403
         assert api(server, "me", headers={"X-Forwarded-For": "10.1.1.1"})[0] == 403
     with standalone("enforce.auth.enabled=true\nenforce.auth.schemes=digest\n") as server:
-        for name in ("node", "children", "search", "watchers", "locks", "clients", "own/clients", "activity", "health", "effect",
+        for name in ("node", "children", "search", "watchers", "locks", "clients", "own/clients", "own/reads", "activity", "health", "effect",
                      "findings", "session", "own/watches"):
             assert [api(server, name, path="/", session="0x1", headers=it)[0] for it in ({}, {"Authorization": "digest a:b"})] == [403, 200], name
     with standalone("ringkeeper.console=write\nringkeeper.consoleAddresses=127.0.0.1,10.0.0.0/8\nringkeeper.consoleHosts=zk.example\n"

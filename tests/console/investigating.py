@@ -62,6 +62,26 @@ def somebody_deleted_a_znode(shop, browser):
     expect(go(page, "activity").locator(".who", has_text="127.0.1.77").first).to_contain_text("deploy")
 
 
+def a_phone_shows_the_name_health_and_the_buttons_of_a_long_undo(_, browser):
+    with standalone("ringkeeper.console=write\nringkeeper.consoleName=Production Frankfurt\n") as server:
+        zk = client(server)
+        zk.create("/large", bytes(900_000))
+        for number in range(120):
+            zk.create(f"/many/n{number}", makepath=True)
+        zk.delete("/many", recursive=True)
+        zk.stop()
+        page = browser.open(server, "health")
+        page.set_viewport_size({"width": 360, "height": 640})
+        expect(page.locator(".notice", has_text="Long values")).to_contain_text("/large")
+        expect(page.locator(".alarms")).to_be_in_viewport(ratio=1)
+        assert page.locator(".where strong").evaluate("it => it.scrollWidth <= it.clientWidth")
+        button(go(page, "history/many"), "Bring it back").click()
+        expect(page.locator("dialog")).to_contain_text("121 znodes differ")
+        for width in 360, 1280:
+            page.set_viewport_size({"width": width, "height": 640})
+            expect(button(page.locator("dialog"), "Undo")).to_be_in_viewport(ratio=1)
+
+
 def the_past_keeps_to_acls_and_stays_text(shop, browser):
     zk, path = client(shop.cluster[1], login=f"{HOSTILE}:x"), f"/gone{HOSTILE}"
     zk.create(path, HOSTILE.encode())

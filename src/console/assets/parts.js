@@ -118,10 +118,12 @@ export function Dialog({ title, action, kind = '', isReady = true, onSubmit, onC
       <form onSubmit=${submit}>
         <h2 id="dialog-title">${title}</h2>
         ${children}
-        <${Failure} error=${error} />
-        <div class="tools">
-          <button type="button" onClick=${() => dialog.current.close()}>${action ? 'Cancel' : 'Close'}</button>
-          ${action && html`<button class="primary" disabled=${!isReady}>${isBusy ? 'Working…' : action}</button>`}
+        <div class="dialog-foot">
+          <${Failure} error=${error} />
+          <div class="tools">
+            <button type="button" onClick=${() => dialog.current.close()}>${action ? 'Cancel' : 'Close'}</button>
+            ${action && html`<button class="primary" disabled=${!isReady}>${isBusy ? 'Working…' : action}</button>`}
+          </div>
         </div>
       </form>
     </dialog>`;

@@ -39,9 +39,9 @@ function withoutLeader({ members, elections }) {
   const lacksVoters = 2 * down.length >= voters.length;
   return {
     tone: 'bad',
-    title: `${lacksVoters ? 'No quorum' : 'No leader'}: writes have stopped`,
+    title: `${lacksVoters ? 'No quorum' : 'No leader'}: ${members.some(it => it.role === 'read-only') ? 'writes have stopped, and only read-only clients can read' : 'reads and writes have stopped'}`,
     detail: `${since}${up.length} of ${voters.length} voters ${up.length === 1 ? 'answers' : 'answer'} this member.`,
-    next: lacksVoters ? `Start ${named(down)}, or mend the network.` : 'If the election does not end, check the network between the members.',
+    next: lacksVoters ? `Start ${named(down)}, or repair the network.` : 'If the election does not end, check the network between the members.',
     topic: 'RingkeeperNoLeader',
   };
 }

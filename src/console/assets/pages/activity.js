@@ -2,13 +2,13 @@
 
 import { html, useState } from '../vendor/preact.js';
 import { get, usePoll } from '../api.js';
-import { clock, compact, duration, historyUrl, zone } from '../format.js';
-import { Asked, Bar, Card, Filter, Heading, Legend, Path, Session, Table } from '../parts.js';
+import { bytes, clock, compact, duration, historyUrl, zone } from '../format.js';
+import { Asked, Bar, Card, Filter, Heading, Legend, Missing, Path, Session, Table } from '../parts.js';
 import { Operation, Who, useChanges } from '../past/changes.js';
 
 const SHOWN = 50;
 const time = [`Time, ${zone()}`, it => html`<span class="soft">${clock(it.time)}</span>`];
-const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />${it.is_family && html`<small>numbered children</small>`}` : '–'), 'wrap wide bare'];
+const path = ['Path', it => (it.path ? html`<${Path} path=${it.path} />${it.is_family && html`<small>children, summed</small>`}` : '–'), 'wrap wide bare'];
 
 const CHANGES = [
   time,
@@ -29,11 +29,12 @@ function Changes({ activity, filter, isPaused }) {
     <//>`;
 }
 
-const hotColumns = ([top]) => [
+const hotColumns = rows => [
   path,
   ['Reads/s', it => compact(it.reads), 'number'],
   ['Writes/s', it => compact(it.writes), 'number'],
-  ['Share', it => html`<${Bar} parts=${[it.reads, it.writes]} of=${top.reads + top.writes} />`, 'minor'],
+  ['Bytes/s', it => bytes(it.bytes), 'number'],
+  ['Share', it => html`<${Bar} parts=${[it.reads, it.writes]} of=${Math.max(...rows.map(row => row.reads + row.writes))} />`, 'minor'],
 ];
 
 function Stages({ it }) {
@@ -61,11 +62,12 @@ export default function Activity() {
   const [isPaused, setPaused] = useState(false);
   const activity = usePoll(last => (isPaused ? last : get('activity', { filter })), filter, isPaused ? 0 : 1000);
   return html`
-    <${Heading} title="Activity" lead="Changes in the ensemble, and the requests of this member's clients.">
+    <${Heading} title="Activity" lead="Changes and hot paths of the whole ensemble, and this member's slow requests.">
       <${Filter} label="Filter by path" value=${filter} onText=${text => (setFilter(text), setPaused(false))} />
       <button aria-keyshortcuts="p" onClick=${() => setPaused(!isPaused)}>${isPaused ? 'Go on' : 'Pause'}</button>
     <//>
     <${Asked} for=${activity}>${it => html`
+      <${Missing} members=${it.missing} />
       <div class="grid live">
         <${Changes} activity=${it} filter=${filter} isPaused=${isPaused} />
         <${Card} title="Hot paths" aside=${html`<${Legend} names=${['reads', 'writes']} />`}>

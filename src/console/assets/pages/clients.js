@@ -2,15 +2,16 @@
 
 import { html, useEffect, useState } from '../vendor/preact.js';
 import { useApi } from '../api.js';
-import { age, compact, count, duration, plain, plural } from '../format.js';
+import { age, bytes, compact, count, duration, plain, plural } from '../format.js';
 import { Asked, Bar, Card, Choice, Filter, Heading, Missing, Session, Table } from '../parts.js';
 
 const GROUPS = { Sessions: 'clients', Hosts: 'hosts', Users: 'users' };
-const ORDERS = { 'Requests/s': 'rate', Requests: 'received', Watches: 'watches', Ephemerals: 'ephemerals', Queued: 'queued' };
+const ORDERS = { 'Requests/s': 'rate', 'Bytes/s': 'byte_rate', Requests: 'received', Watches: 'watches', Ephemerals: 'ephemerals', Queued: 'queued' };
+const RATES = { rate: compact, byte_rate: bytes };
 
 const numbers = (order, rows) => Object.entries(ORDERS).map(([title, key]) => [
   title,
-  it => html`${(key === 'rate' ? compact : count)(it[key])}${title === order && html`<${Bar} parts=${[it[key]]} of=${key === 'rate' ? Math.max(1, rows[0].rate) : rows[0][key]} />`}`,
+  it => html`${(RATES[key] ?? count)(it[key])}${title === order && html`<${Bar} parts=${[it[key]]} of=${key in RATES ? Math.max(1, rows[0][key]) : rows[0][key]} />`}`,
   title === order || ['watches', 'ephemerals'].includes(key) ? 'number' : 'number minor',
 ]);
 
