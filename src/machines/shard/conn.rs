@@ -79,7 +79,7 @@ pub struct Conn {
     /// The state of the SASL exchange.
     pub sasl: Progress,
     /// The result of [`Conn::memory`] when the shard last counted it.
-    counted_bytes: usize,
+    counted_bytes: u32,
     /// Received bytes that could not be served yet.
     pub input: Vec<u8>,
     pub output: Vec<u8>,
@@ -96,7 +96,7 @@ pub struct Conn {
     pub lease: Option<Box<ConnLease>>,
     pub extras: Extras,
     pub stats: ConnStats,
-    /// One of the `stats`. Here it fits into padding.
+    /// One of the `stats`. Among them it would take four bytes of padding.
     pub last_latency_ms: u32,
 }
 
@@ -268,7 +268,14 @@ impl Conn {
     /// Whether its memory has changed since it was last counted.
     #[inline]
     pub fn needs_recount(&self) -> bool {
-        self.memory() != self.counted_bytes
+        self.memory() as u32 != self.counted_bytes
+    }
+
+    /// Returns the counted memory before and after.
+    #[inline]
+    fn recount(&mut self) -> (usize, usize) {
+        let now = u32::try_from(self.memory()).unwrap_or(u32::MAX);
+        (std::mem::replace(&mut self.counted_bytes, now) as usize, now as usize)
     }
 
     /// Whether the shard can do nothing for this connection now: its queue is empty, or the replica has the first
@@ -383,7 +390,7 @@ impl Slots {
         if slot.generation == id.generation
             && let Some(c) = slot.conn.take()
         {
-            self.memory -= c.counted_bytes;
+            self.memory -= c.counted_bytes as usize;
             self.free.push(id.slot);
             self.live -= 1;
         }
@@ -392,8 +399,7 @@ impl Slots {
     /// Counts a connection's memory again.
     pub fn recount(&mut self, id: ConnId) {
         let Some(c) = self.get_mut(id) else { return };
-        let (before, now) = (c.counted_bytes, c.memory());
-        c.counted_bytes = now;
+        let (before, now) = c.recount();
         self.memory = self.memory - before + now;
     }
 
@@ -406,8 +412,7 @@ impl Slots {
     pub fn trim(&mut self) {
         for c in self.slots.iter_mut().filter_map(|slot| slot.conn.as_deref_mut()) {
             c.trim();
-            let (before, now) = (c.counted_bytes, c.memory());
-            c.counted_bytes = now;
+            let (before, now) = c.recount();
             self.memory = self.memory - before + now;
         }
     }

@@ -81,6 +81,8 @@ fn run(seed: u64, trailer: &[u8]) -> (Vec<u8>, String) {
     }
     let received = received.concat();
     assert!(heads(&received).iter().map(|(xid, _)| *xid).eq(1..=xid), "every request is answered, in its order");
+    // The trailers make the requests of the two runs differ in length.
+    rig.shard.conns.get_mut(conn).unwrap().stats.bytes -= rig.shard.metrics.counter(Counter::BytesReceivedCount);
     let (metrics, stats) = (&rig.shard.metrics, &rig.shard.stats);
     let counters = [Counter::OpCountTotal, Counter::OpCountGetData, Counter::OpCountExists, Counter::ResponseBytes];
     let counted = (
