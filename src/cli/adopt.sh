@@ -65,6 +65,11 @@ move() {
     ringkeeper health --wait 600 "$conf/zoo.cfg"
 }
 
+# A member in an election does not serve, and its unit may still be starting. But it holds the lock of its data.
+is_running() {
+    systemctl is-active --quiet ringkeeper || { [ -e "$data/ringkeeper/lock" ] && ! flock -n "$data/ringkeeper/lock" true; }
+}
+
 # Both servers' old files are kept, under names with the time in them.
 back() {
     ! systemctl is-active --quiet "$apache_unit" || refuse "Apache runs already."
@@ -73,7 +78,10 @@ back() {
         newer=$(find "$apache_data/version-2" "$apache_log/version-2" -type f -newer "$data/imported")
         [ -z "$newer" ] || refuse "Apache has run since the import. To keep its data, move $data/ringkeeper away."
     fi
-    if $can_be_spared && ringkeeper health "$conf/zoo.cfg"; then ringkeeper ok-to-stop --wait --server "$server"; fi
+    if $can_be_spared && is_running; then
+        ringkeeper ok-to-stop --wait --server "$server" ||
+            refuse "Nothing was changed. To go back regardless of the quorum, first run: systemctl stop ringkeeper"
+    fi
     systemctl disable --now ringkeeper
     if [ -d "$data/ringkeeper" ]; then
         now=$(date +%s)
