@@ -6,16 +6,34 @@ mod same_ensemble;
 use std::time::Duration;
 
 pub use identity::{AdminAddress, Identity, seen_from};
-use ringkeeper_client::Options;
 use ringkeeper_client::roll::at_once;
+use ringkeeper_client::{Options, http};
+use ringkeeper_wire::base::PeerAddress;
 pub use same_ensemble::{check_same_ensemble, check_without_session};
 
 /// How long a port may take to answer a probe, and a member to learn of a new session.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// The same for a port on this machine that may not be an admin port at all.
+const LOCAL_PATIENCE: Duration = Duration::from_secs(1);
 
 /// For asking who somebody is: without the password, and without a long wait.
 pub fn probing(options: &Options) -> Options {
     Options { login: None, connect_timeout: options.connect_timeout.min(PATIENCE), ..options.clone() }
+}
+
+/// Members that share a machine cannot all use port 8080. By convention, client port 218N has admin port 808N there.
+fn numbered(server: &PeerAddress) -> Option<AdminAddress> {
+    let number = server.port.checked_sub(2180).filter(|it| (1..=9).contains(it) && http::is_on_this_host(server))?;
+    Some(AdminAddress { scheme: "", at: PeerAddress { port: http::ADMIN_PORT + number, ..server.clone() } })
+}
+
+/// The admin port of `server` when `--admin` is absent: 8080, unless only the numbered port reports this client port.
+pub fn guess(options: &Options, server: &PeerAddress) -> AdminAddress {
+    let usual = AdminAddress::usual(&server.host);
+    let options = Options { connect_timeout: options.connect_timeout.min(LOCAL_PATIENCE), ..probing(options) };
+    let is_its =
+        |admin: &AdminAddress| Identity::ask(&options, admin).is_ok_and(|it| it.client_ports.contains(&server.port));
+    numbered(server).filter(|numbered| !is_its(&usual) && is_its(numbered)).unwrap_or(usual)
 }
 
 pub struct AdminPorts {
@@ -27,7 +45,7 @@ pub struct AdminPorts {
 impl AdminPorts {
     /// `list`: the value of `--admin`.
     pub fn new(options: &Options, list: Option<&str>) -> Result<AdminPorts, String> {
-        let usual = || Ok(options.servers.iter().map(|server| AdminAddress::usual(&server.host)).collect());
+        let usual = || Ok(options.servers.iter().map(|server| guess(options, server)).collect());
         let mut addresses = list.map_or_else(usual, AdminAddress::parse_list)?;
         addresses.dedup();
         Ok(AdminPorts { addresses, is_guess: list.is_none() })

@@ -5,11 +5,11 @@ use ringkeeper_client::{ConnectArgs, Options, http};
 use serde_json::Value;
 
 use super::with_progress;
-use crate::admin::{AdminAddress, AdminPorts};
+use crate::admin::{AdminPorts, guess};
 
 #[derive(Clone, Debug, Args)]
 pub struct AdminPort {
-    /// The server's admin port [default: 8080 on the first host of --server].
+    /// The server's admin address [default: found from the first --server, usually port 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
     admin: Option<String>,
 
@@ -20,7 +20,7 @@ pub struct AdminPort {
 impl AdminPort {
     pub fn ask(&self, method: &str, target: &str) -> Result<Value, String> {
         let options = self.connect.options()?;
-        let usual = || AdminAddress::usual(&options.servers[0].host).to_string();
+        let usual = || guess(&options, &options.servers[0]).to_string();
         request(&options, &self.admin.clone().unwrap_or_else(usual), method, target)
     }
 

@@ -56,3 +56,9 @@ visit() {
     echo srvr | openssl s_client -quiet -connect 127.0.0.1:2281 -cipher DEFAULT:@SECLEVEL=0 -key "$1.key" -cert "$1.crt" \
         -cert_chain "$1.pem" "${@:2}" 2>&1 | grep -a ^Mode
 }
+
+# Starts the ensemble of README.md with the commands printed there.
+given_readme() {
+    eval "$(sed -n '/^ *for n in 1 2 3; do$/,/^ *done$/{s|target/release/||;p}' "${BASH_SOURCE[0]%/*}/../../../README.md")" >ensemble.log 2>&1
+    for n in 1 2 3; do ringkeeper health --wait 1m ensemble/$n.cfg; done
+}
