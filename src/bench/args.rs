@@ -54,13 +54,13 @@ pub enum Workload {
 /// A disturbance of the measured load. Each works on a connection and a thread of its own.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Beside {
-    /// 1,000 clients connect at once, and leave again; once a second
+    /// Once a second, 1,000 clients connect at the same time and disconnect
     ConnectStorm,
     /// A setData of 900 kB, four times a second
     BigWrites,
     /// getChildren of a znode with 100,000 children, ten times a second
     BigList,
-    /// A client asks for 58 MB of data and takes none of it
+    /// A client requests 58 MB of data and never reads it
     SilentReader,
 }
 
@@ -69,18 +69,18 @@ pub enum Beside {
 pub enum Measure {
     /// Resident bytes of the server per idle session (needs --server-pid and --connections)
     IdleSessions,
-    /// Time from sending a setData until all --connections watchers of the znode were told
+    /// Time from sending a setData until all --connections watchers of the znode are notified
     Watchers,
-    /// Resident bytes of the server per data watch: --count of them, set by --connections sessions that each watch
-    /// all of the same znodes (needs --server-pid, and a server just started, which has no memory to use again)
+    /// Resident bytes of the server per data watch: --connections sessions set --count watches in total (needs
+    /// --server-pid and a freshly started server)
     Watches,
     /// Creates --count znodes two levels deep and reports the server's memory per znode, and the slowest create
     LoadZnodes,
     /// Waits until the server opens a session and answers a read; reports how long that took
     FirstRead,
-    /// Full TLS handshakes per second: --connections clients connect, say ruok and leave, again and again
+    /// Full TLS handshakes per second: --connections clients repeatedly connect, send ruok and disconnect
     Handshakes,
-    /// The same with clients that try to resume their TLS sessions; reports how many handshakes were resumed
+    /// Like handshakes, with TLS session resumption; reports how many handshakes were resumed
     ResumedHandshakes,
     /// Load against a built-in server that answers constants: the generator's own limit
     Generator,
@@ -106,30 +106,28 @@ Examples, for a server on this machine with default settings:
   ringkeeper bench --rate 20000 --beside big-list      # tails under a disturbance
   RINGKEEPER_PASSWORD=secret ringkeeper bench --user bench      # each session logs in
 
-By default a server takes 60 connections from one address. A load without --connections then uses 50. More
-connections, and --beside connect-storm, need maxClientCnxns=0. For TLS give --trust-store and --key-store.
+By default a server accepts 60 connections per address, so a run without --connections falls back to 50. More connections,
+and --beside connect-storm, need maxClientCnxns=0. For TLS, pass --trust-store and --key-store.
 
-A run makes a znode /bench-* for itself and removes it at the end. It fails (exit code 1) if any request
-was answered with an error, out of order, or not at all, and if any connection was lost.
+A run creates its own znode /bench-* and deletes it at the end. The exit code is 1 if any request failed, was answered
+out of order or not at all, or if any connection was lost.
 
-The clickhouse-* workloads are those of ClickHouse's tests/stress/keeper: values of 0 to 162 bytes, 640
-connections. --keeper-bench reads the configuration of ClickHouse's keeper-bench. Its paths are taken below the
-run's own znode; its concurrency is the number of connections or, where it gives sessions, so many requests on
-their way over those. What the command line says counts more than what a mix says.
+The clickhouse-* workloads follow ClickHouse's tests/stress/keeper: values of 0 to 162 bytes, 640 connections.
+--keeper-bench reads a configuration of ClickHouse's keeper-bench. Paths are relative to the run's znode. `concurrency` is
+the number of connections or, if the file sets `sessions`, the total number of requests in flight.
+Flags override the values of a workload or file.
 
-A disturbance (--beside) begins with the window that counts and shares the processors of --cpu with the load. A
-snapshot is no disturbance that a client can ask for: provoke it by writing as much as snapCount, or see what
-the server offers.
+The load of --beside starts after the warm-up and shares the CPUs of --cpu with the main load. To measure the effect of
+a snapshot, write more than snapCount transactions.
 
-A watch belongs to its connection: --measure watchers needs as many connections as watchers. Above 20,000 to a
-server on this machine they come from 127.0.0.2 and so on, as many as files may be open (ulimit -n) on both
-sides; count with some 10 kB of kernel memory for each end of a connection.
+--measure watchers needs one connection per watcher. Above 20,000 connections to a local server, they come from
+127.0.0.2 and the following addresses. Raise ulimit -n on both sides, and allow about 10 kB of kernel memory for each
+end of a connection.
 
-Connections are spread over all the servers; what goes through one connection alone (preparing, --measure
-load-znodes) goes to the first.
+Connections are spread over all servers. Setup and --measure load-znodes use the first server only.
 
-CPU seconds are those of the processes --server-pid with all their threads, per million operations. Work that
-the kernel does for them in interrupts or kernel threads is not in that figure.")]
+CPU seconds are per million operations and cover all threads of the --server-pid processes. They exclude interrupts
+and kernel threads.")]
 pub struct BenchArgs {
     /// Servers as host:port[,host:port...]; connections are spread over them [default: 127.0.0.1:2181]
     #[arg(long, short = 's', value_name = "HOST:PORT")]
@@ -137,7 +135,7 @@ pub struct BenchArgs {
     /// Connections, each with a session of its own [default: 128, or 50 if the server takes fewer]
     #[arg(long, short = 'c', value_name = "N")]
     pub connections: Option<usize>,
-    /// Requests on their way at a time, per connection [default: 1]
+    /// Requests in flight per connection [default: 1]
     #[arg(long, short = 'k', value_name = "K")]
     pub outstanding: Option<usize>,
     /// How long to measure, after the warm-up [default: 10s]
@@ -158,7 +156,7 @@ pub struct BenchArgs {
     /// A keeper-bench configuration to take setup and requests from, instead of a workload
     #[arg(long, conflicts_with_all = ["workload", "measure"], value_name = "FILE.yaml")]
     pub keeper_bench: Option<PathBuf>,
-    /// A disturbance of the load while it is measured
+    /// Run this interfering load during the measurement
     #[arg(long, value_enum, conflicts_with = "measure", value_name = "WHAT")]
     pub beside: Option<Beside>,
     /// Reads per write in a mixed load
@@ -167,13 +165,13 @@ pub struct BenchArgs {
     /// Children of each key, for `list`
     #[arg(long, default_value_t = 10, value_name = "N")]
     pub children: usize,
-    /// Open loop: this many requests per second in all, whether the server keeps up or not
+    /// Open loop: total requests per second, whether or not the server keeps up
     #[arg(long, value_name = "PER_SECOND")]
     pub rate: Option<f64>,
     /// Load threads; one is enough for some millions of operations per second
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub threads: usize,
-    /// Processors to pin the load threads to, like 1 or 2-5; a measurement uses the first
+    /// CPUs to pin the load threads to, like 1 or 2-5; --measure uses the first
     #[arg(long, value_name = "CPUS")]
     pub cpu: Option<String>,
     /// Process id of the server, or of several, to report their CPU time and memory together
@@ -182,7 +180,7 @@ pub struct BenchArgs {
     /// Session timeout to ask for [default: 30s]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub session_timeout: Option<Duration>,
-    /// A measurement instead of load
+    /// Run this measurement instead of a workload
     #[arg(long, value_enum, value_name = "WHAT")]
     pub measure: Option<Measure>,
     /// Znodes to create, for load-znodes; watches to set, for watches
@@ -191,13 +189,13 @@ pub struct BenchArgs {
     /// Repetitions, for watchers; the median is reported
     #[arg(long, default_value_t = 21, value_name = "N")]
     pub rounds: usize,
-    /// Processor of the built-in server, for `--measure generator`
+    /// CPU of the built-in server, for `--measure generator`
     #[arg(long, default_value_t = 0, value_name = "CPU")]
     pub mirror_cpu: usize,
-    /// Znode to work below, instead of one with a name of its own
+    /// Parent znode for the run [default: a new /bench-* znode]
     #[arg(long, value_name = "PATH")]
     pub root: Option<String>,
-    /// Leave the znodes where they are
+    /// Keep the znodes after the run
     #[arg(long)]
     pub keep: bool,
     #[command(flatten)]
@@ -246,7 +244,7 @@ pub struct KeyArgs {
     /// Choose keys as YCSB does: zipfian with the constant 0.99, scrambled [default: all equally often]
     #[arg(long)]
     pub zipfian: bool,
-    /// Create the keys with multi requests of so many each, before the load
+    /// Before the load, create the keys in multi requests of N keys each
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1000), value_name = "N")]
     pub keys_per_multi: Option<u16>,
     /// The keys below --root exist, from a run with --keep: do not create them
@@ -265,7 +263,7 @@ pub struct KeyArgs {
 pub enum Extension {
     /// ClickHouse Keeper's list of the persistent children
     FilteredList,
-    /// The same with stats and data
+    /// Like filtered-list, with stats and data
     ListWithData,
     /// Keeper's list of all znodes below a key
     ListRecursive,
@@ -307,10 +305,10 @@ impl KeyArgs {
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Output {
-    /// One JSON object on standard output instead of text
+    /// Print the result as one JSON object
     #[arg(long)]
     pub json: bool,
-    /// No progress on standard error
+    /// Print no progress on standard error
     #[arg(long, short = 'q')]
     pub quiet: bool,
 }

@@ -15,22 +15,22 @@ use super::health::from_here;
 
 #[derive(Clone, Debug, Args)]
 pub struct AdoptArgs {
-    /// Apache's zoo.cfg, or its folder.
+    /// Apache's zoo.cfg, or its directory.
     pub apache: PathBuf,
 
     /// Apache's systemd unit.
     #[arg(long, value_name = "NAME", default_value = "zookeeper")]
     pub unit: String,
 
-    /// Where the copy of the configuration goes.
+    /// Directory for the copy of the configuration.
     #[arg(long, value_name = "DIR", default_value = "/etc/ringkeeper")]
     pub config_dir: PathBuf,
 
-    /// Where the converted data go.
+    /// Directory for the converted data.
     #[arg(long, value_name = "DIR", default_value = "/var/lib/ringkeeper")]
     pub data_dir: PathBuf,
 
-    /// Where the journal goes, if not there.
+    /// Directory for the journal [default: --data-dir].
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
 

@@ -18,11 +18,11 @@ pub struct Cli {
 
 #[derive(Clone, Debug, Args)]
 pub struct LogArgs {
-    /// Least level that is logged: error, warn, info, debug, trace, or a filter as in RUST_LOG (which this overrides).
+    /// Minimum log level: error, warn, info, debug, trace, or a RUST_LOG filter (overrides RUST_LOG).
     #[arg(long, global = true, value_name = "LEVEL")]
     pub log_level: Option<String>,
 
-    /// How log lines look.
+    /// Format of log lines.
     #[arg(long, global = true, value_enum, default_value_t = LogFormat::Text)]
     pub log_format: LogFormat,
 }
@@ -35,72 +35,72 @@ pub enum LogFormat {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a server. Without a config file: standalone on 127.0.0.1:2181, data in ./ringkeeper-data.
+    /// Run a server; by default standalone on 127.0.0.1:2181, with data in ./ringkeeper-data.
     Serve(ServeArgs),
-    /// Read a config file, print what counts and what was noticed, and say whether a server would start.
+    /// Validate a zoo.cfg, and print the effective settings and warnings.
     CheckConfig(CheckArgs),
-    /// Print the lines for zoo.cfg and the changes to this host that give the lowest latency. Changes nothing.
+    /// Recommend zoo.cfg and host settings for the lowest latency; changes nothing.
     Tune(super::tune::TuneArgs),
-    /// Run a server in a container, with the variables and volumes of ZooKeeper's official image, Bitnami's or Confluent's.
+    /// Run a server with the variables and volumes of the official, Bitnami or Confluent image.
     Container,
-    /// Say whether the server on this host serves; the exit code is 0 if it does.
+    /// Check that the server on this host is serving; exit code 0 means yes.
     Health(super::health::HealthArgs),
-    /// Judge an Apache installation on this host, and print the plan that replaces it. Changes nothing.
+    /// Check this host's Apache ZooKeeper and print a migration script; changes nothing.
     Adopt(super::adopt::AdoptArgs),
-    /// Read the manual: its contents, or a topic, a command, a setting, a metric or an alert.
+    /// Read or search the manual: topics, commands, settings, metrics and alerts.
     Help(super::manual::HelpArgs),
-    /// Tell what the code of a warning or an error means, and what to do.
+    /// Explain a warning or error code such as RK2101, and what to do about it.
     Explain(super::manual::ExplainArgs),
-    /// Read, change, copy and watch the znodes of any ZooKeeper-compatible server: one command, or at a prompt.
+    /// Read, change, copy and watch znodes on any ZooKeeper-compatible server.
     Shell(Box<ringkeeper_tools::shell::ShellArgs>),
-    /// Print the script with which bash, zsh or fish completes ringkeeper's commands.
+    /// Print the tab completion script for bash, zsh or fish.
     Completions {
         /// The shell that will read the script.
         shell: clap_complete::Shell,
     },
-    /// Make keys and certificates for an ensemble and its clients, and print the lines that use them.
+    /// Create a CA and TLS certificates for servers and clients, and print their settings.
     Cert(CertArgs),
-    /// Make the super user, who passes every ACL: its password, and the line for zoo.cfg.
+    /// Create the password and the zoo.cfg setting of the super user, who bypasses all ACLs.
     SuperUser(super::super_user::SuperUserArgs),
-    /// Convert the newest snapshot and the logs of an Apache data directory into one of ringkeeper's.
+    /// Convert an Apache ZooKeeper data directory to ringkeeper's format.
     Import(ImportArgs),
-    /// Convert a data directory of ringkeeper into one that Apache ZooKeeper starts on.
+    /// Convert a ringkeeper data directory to Apache ZooKeeper's format.
     Export(ExportArgs),
-    /// Show the whole ensemble, what is wrong with it, and the next step; needs no quorum.
+    /// Show every member, any problems and the next step; works without a quorum.
     Status(Box<ringkeeper_tools::status::StatusArgs>),
-    /// List, show and write profiles: named sets of servers, stores, login and admin port.
+    /// Manage connection profiles: named sets of servers, TLS stores, login and admin port.
     Profile(super::profile::ProfileArgs),
-    /// Save all data to a file, verify such a file, or restore it.
+    /// Save, verify or restore a backup.
     Backup(Box<ringkeeper_tools::backup::BackupArgs>),
-    /// List the changes of a znode, a subtree or a session: when, what, and by whom.
+    /// List past changes of a znode, a subtree or a session, with time and author.
     History(Box<ringkeeper_tools::history::HistoryArgs>),
-    /// Undo the last accident at a znode, or take it and all below it back to an earlier state; shows the difference first.
+    /// Undo a deletion or change, or revert a subtree to an earlier time, after a preview.
     Undo(Box<ringkeeper_tools::history::UndoArgs>),
-    /// End a client's session, and so free its locks; for the super user.
+    /// End a client's session and release its locks; needs the super user.
     EndSession(Box<ringkeeper_tools::end_session::EndSessionArgs>),
-    /// List, add, remove or replace the members of a running ensemble, without losing its quorum.
+    /// List, add, remove or replace members of a running ensemble without losing the quorum.
     Member(Box<ringkeeper_tools::operate::MemberArgs>),
-    /// Say whether the ensemble keeps its quorum if a member stops now; exit code 0 is yes.
+    /// Check that the quorum survives if a member stops now; exit code 0 means yes.
     OkToStop(Box<ringkeeper_tools::operate::OkToStopArgs>),
-    /// List a server's last slow requests, with the stage that took the time.
+    /// List a server's recent slow requests, with the time spent in each stage.
     Slow(Box<ringkeeper_tools::operate::SlowArgs>),
-    /// Show what a data directory holds, ours or Apache's: epochs, members, transactions, znodes.
+    /// Show the epochs, members, transactions and znodes in a ringkeeper or Apache data directory.
     Inspect(ringkeeper_tools::operate::InspectArgs),
-    /// Make a new ensemble from the best survivor, when a quorum of members is gone for good.
+    /// Rebuild an ensemble from the best surviving member after a permanent loss of quorum.
     Recover(ringkeeper_tools::operate::RecoverArgs),
-    /// Let a member's data start standalone, or with other servers: it gives up its ensemble's identity.
+    /// Remove the ensemble identity from a member's data, to run it standalone or elsewhere.
     Detach(ringkeeper_tools::operate::DetachArgs),
     /// Delete the old snapshots and journal files of a stopped server; works on a full disk.
     Purge(ringkeeper_tools::operate::PurgeArgs),
     /// Move leadership to another member; no client loses its connection.
     Handover(Box<ringkeeper_tools::operate::HandoverArgs>),
-    /// Put load on any ZooKeeper-compatible server and measure it.
+    /// Benchmark any ZooKeeper-compatible server.
     Bench(Box<ringkeeper_bench::BenchCommand>),
 }
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServeArgs {
-    /// A zoo.cfg; or, as Apache's standalone server takes them: PORT DATA_DIR [TICK_TIME] [MAX_CLIENT_CNXNS].
+    /// A zoo.cfg, or the arguments of Apache's standalone server: PORT DATA_DIR [TICK_TIME] [MAX_CLIENT_CNXNS].
     #[arg(num_args = 0..=4, value_name = "ZOO_CFG | PORT DATA_DIR")]
     pub positional: Vec<String>,
 
@@ -108,11 +108,11 @@ pub struct ServeArgs {
     #[arg(long, value_name = "PORT")]
     pub client_port: Option<String>,
 
-    /// Directory of snapshots and, unless zoo.cfg has dataLogDir, of the log (dataDir).
+    /// Directory for snapshots, and for the journal unless zoo.cfg sets dataLogDir (dataDir).
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
 
-    /// Number of shards (ringkeeper.shards).
+    /// Number of shards, the threads that serve clients (ringkeeper.shards).
     #[arg(long, value_name = "COUNT")]
     pub shards: Option<String>,
 
@@ -130,30 +130,30 @@ pub struct CheckArgs {
     #[command(flatten)]
     pub serve: ServeArgs,
 
-    /// End with 2 after a warning, too.
+    /// Treat warnings as errors (exit code 2).
     #[arg(long)]
     pub strict: bool,
 
-    /// List the settings that have their defaults, too, as it always does in a pipe.
+    /// Also list settings that have their default value; always on when the output is piped.
     #[arg(long)]
     pub all: bool,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct CertArgs {
-    /// Where they go. An authority that is there signs the new ones; no file is overwritten.
+    /// Output directory. An existing CA in it signs the new certificates; no file is overwritten.
     pub folder: PathBuf,
 
-    /// A server: all names and addresses that clients and members call it by, with commas between them.
+    /// One server: every host name and address that clients and members use for it, separated by commas.
     #[arg(value_name = "HOST[,HOST]")]
     pub hosts: Vec<String>,
 
-    /// A client's name; may be given several times.
+    /// Create a client certificate with this name; may be repeated.
     #[arg(long, value_name = "NAME")]
     pub client: Vec<String>,
 
-    /// How long the certificates of servers and clients are good.
-    #[arg(long, default_value_t = 730, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    /// Validity of the server and client certificates, in days or with a unit: 90, 90d, 52w.
+    #[arg(long, default_value_t = 730, value_parser = ringkeeper_client::time_flags::days)]
     pub days: u32,
 }
 
@@ -162,15 +162,15 @@ pub struct ImportArgs {
     /// Apache's data directory: the one that holds version-2.
     pub apache_dir: PathBuf,
 
-    /// Where Apache's logs lie, if not there (dataLogDir).
+    /// Directory of Apache's transaction logs, if separate (dataLogDir).
     #[arg(long, value_name = "DIR")]
     pub apache_log_dir: Option<PathBuf>,
 
-    /// Where the converted data goes; must not hold data yet.
+    /// Directory for the converted data; must not contain data yet.
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
-    /// Where the server will keep its journal, if not there (dataLogDir).
+    /// Directory for the journal, if separate (dataLogDir).
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
 
@@ -178,7 +178,7 @@ pub struct ImportArgs {
     #[arg(long)]
     pub trust_empty: bool,
 
-    /// Go on although the tree is not the one that Apache's digests describe.
+    /// Continue even if the tree does not match Apache's digests.
     #[arg(long)]
     pub ignore_digest: bool,
 }
@@ -189,11 +189,11 @@ pub struct ExportArgs {
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
 
-    /// Where its journal lies, if not there (dataLogDir).
+    /// Directory of the journal, if separate (dataLogDir).
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
 
-    /// Where version-2 is created for Apache's server; must not hold data yet.
+    /// Directory in which to create Apache's version-2; must not contain data yet.
     pub apache_dir: PathBuf,
 }
 

@@ -17,10 +17,10 @@ const KEY: &str = "DigestAuthenticationProvider.superDigest";
 
 #[derive(Clone, Debug, Args)]
 pub struct SuperUserArgs {
-    /// The file with the password. If there is none, it is made, with a random one.
+    /// The password file; created with a random password if it does not exist.
     pub password_file: PathBuf,
 
-    /// Files that get the setting. Without any, it is printed.
+    /// Configuration files to add the setting to [default: print the setting].
     #[arg(value_name = "ZOO_CFG")]
     pub zoo_cfgs: Vec<PathBuf>,
 }

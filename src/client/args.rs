@@ -3,15 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::value_parser;
 use ringkeeper_auth::sasl::{Keytab, User};
 
-use super::{Login, Options, Stores, read_password};
+use super::{Login, Options, Stores, read_password, time_flags};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectArgs {
-    /// The client ports of the servers, with commas between them; a path behind them becomes the root
+    /// Client addresses of the servers, separated by commas; an optional /PATH at the end is the chroot
     #[arg(
         short,
         long,
@@ -23,12 +22,12 @@ pub struct ConnectArgs {
     pub server: String,
     #[command(flatten)]
     login: LoginArgs,
-    /// How long the ensemble keeps the session when it hears nothing
-    #[arg(long, global = true, default_value_t = 30, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
-    session_timeout: u64,
-    /// How long to wait for a server that serves
-    #[arg(long, global = true, default_value_t = 10, value_parser = value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
-    connect_timeout: u64,
+    /// Session timeout to request, like 30s or 2m
+    #[arg(long, global = true, default_value = "30s", value_parser = time_flags::timeout, value_name = "TIME")]
+    session_timeout: Duration,
+    /// How long to wait for a serving server, like 500ms or 10s
+    #[arg(long, global = true, default_value = "10s", value_parser = time_flags::timeout, value_name = "TIME")]
+    connect_timeout: Duration,
     #[command(flatten)]
     stores: Stores,
 }
@@ -42,13 +41,13 @@ pub struct LoginArgs {
     /// A file with the user's password
     #[arg(long, global = true, env = "RINGKEEPER_PASSWORD_FILE", value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// How to log in; sasl is DIGEST-MD5
+    /// Authentication method; sasl is DIGEST-MD5
     #[arg(long, global = true, env = "RINGKEEPER_LOGIN", value_enum, default_value_t = Method::Digest, value_name = "HOW")]
     login: Method,
-    /// Kerberos: the user's key; without it the tickets of kinit are used
+    /// Kerberos: the user's keytab [default: the ticket cache of kinit]
     #[arg(long, global = true, env = "RINGKEEPER_KEYTAB", value_name = "FILE")]
     keytab: Option<PathBuf>,
-    /// Kerberos: the server's principal, or its part before the host
+    /// Kerberos: the server's principal, or only its service name
     #[arg(long, global = true, default_value = "zookeeper", value_name = "NAME")]
     server_principal: String,
 }
@@ -78,8 +77,8 @@ impl ConnectArgs {
         Ok(Options {
             tls: stores.client,
             login: self.login.read()?,
-            session_timeout: Duration::from_secs(self.session_timeout),
-            connect_timeout: Duration::from_secs(self.connect_timeout),
+            session_timeout: self.session_timeout,
+            connect_timeout: self.connect_timeout,
             ..Options::new(&self.server)?
         })
     }

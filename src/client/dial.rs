@@ -72,7 +72,7 @@ pub const CLOSES: &str = "it closes the connection";
 /// A socket error in words for the user.
 pub fn explain(error: &io::Error) -> String {
     match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::TimedOut => "it is silent".to_owned(),
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => "timed out".to_owned(),
         ErrorKind::ConnectionRefused => "nothing listens there".to_owned(),
         ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => CLOSES.to_owned(),
         _ => error.to_string(),

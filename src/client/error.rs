@@ -48,7 +48,7 @@ impl fmt::Display for Error {
                 f.write_str("the connection ended before the answer came; a change may have been made")
             }
             Error::Expired => f.write_str("the session has expired"),
-            Error::Login(why) => write!(f, "the login has failed: {why}"),
+            Error::Login(why) => write!(f, "access denied: {why}"),
         }
     }
 }

@@ -32,6 +32,8 @@ mod session;
 mod slow;
 mod stores;
 mod stream;
+#[doc(hidden)]
+pub mod time_flags;
 mod watches;
 mod words;
 

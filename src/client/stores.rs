@@ -8,7 +8,7 @@ use ringkeeper_wire::base::saved;
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "TLS")]
 pub struct Stores {
-    /// Speak TLS, and trust the certificates in this file (PEM, JKS or PKCS12)
+    /// Use TLS, and trust the CA certificates in this file (PEM, JKS or PKCS12)
     #[arg(long, global = true, env = "RINGKEEPER_TRUST_STORE", value_name = "FILE")]
     trust_store: Option<PathBuf>,
     /// A file with the password of the trust store
@@ -20,7 +20,7 @@ pub struct Stores {
         value_name = "FILE"
     )]
     trust_store_password_file: Option<PathBuf>,
-    /// The key and certificate to show to the server (PEM, JKS or PKCS12)
+    /// The client's private key and certificate (PEM, JKS or PKCS12)
     #[arg(long, global = true, env = "RINGKEEPER_KEY_STORE", requires = "trust_store", value_name = "FILE")]
     key_store: Option<PathBuf>,
     /// A file with the password of the key store
@@ -32,7 +32,7 @@ pub struct Stores {
         value_name = "FILE"
     )]
     key_store_password_file: Option<PathBuf>,
-    /// Accept a trusted certificate that names neither the server's host nor its address
+    /// Skip host name verification of the server's certificate
     #[arg(long, global = true, env = "RINGKEEPER_ANY_HOST_NAME", requires = "trust_store")]
     any_host_name: bool,
     /// The result of `open`. `None`: connections are plain.

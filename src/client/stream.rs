@@ -50,7 +50,7 @@ impl Stream {
     pub fn finish_handshake(&mut self, server: SocketAddr, host: &str) -> Result<(), String> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         tls.finish_handshake(&self.socket, server, host).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{server} does not answer: it is silent"),
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{server} does not answer: timed out"),
             _ => format!("TLS with {server}: {error}"),
         })
     }

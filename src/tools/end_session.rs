@@ -9,7 +9,7 @@ use crate::operate::admin_port::AdminPort;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct EndSessionArgs {
-    /// The session, as the console shows it, or as the ephemeralOwner of a lock's znode: 0x...
+    /// The session id (0x...), from `shell who`, the console, or a znode's ephemeralOwner.
     #[arg(value_name = "ID", value_parser = parse_session)]
     session: SessionId,
 

@@ -18,14 +18,14 @@ pub struct ProfileArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Action {
-    /// List the profiles; the default one has a star.
+    /// List the profiles; a star marks the default.
     List,
-    /// Print a profile as the commands read it.
+    /// Print the effective values of a profile.
     Show {
-        /// Without it: that of RINGKEEPER_PROFILE, or the default one.
+        /// The profile [default: RINGKEEPER_PROFILE, or the default profile].
         name: Option<String>,
     },
-    /// Make a profile, or change some of its keys.
+    /// Create a profile, or change some of its keys.
     Set {
         name: String,
         #[command(flatten)]
@@ -35,11 +35,11 @@ enum Action {
     Use {
         #[arg(required_unless_present = "none")]
         name: Option<String>,
-        /// Have no default profile.
+        /// Clear the default profile.
         #[arg(long, conflicts_with = "name")]
         none: bool,
     },
-    /// Delete a profile. The files that it names stay.
+    /// Delete a profile, but not the files it refers to.
     Remove { name: String },
 }
 

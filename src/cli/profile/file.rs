@@ -37,18 +37,18 @@ const fn key(name: &'static str, kind: Kind, variable: &'static str, of: &'stati
 
 #[rustfmt::skip]
 pub static KEYS: [Key; 12] = [
-    key("server", Kind::Servers, "RINGKEEPER_SERVER", "", "The client ports of the servers, with commas between them"),
-    key("admin", Kind::Admin, "RINGKEEPER_ADMIN", "server", "The admin port of one of them, or several with commas between them"),
+    key("server", Kind::Servers, "RINGKEEPER_SERVER", "", "Client addresses of the servers, separated by commas"),
+    key("admin", Kind::Admin, "RINGKEEPER_ADMIN", "server", "Admin addresses of one or more servers, separated by commas"),
     key("user", Kind::Name, "RINGKEEPER_USER", "", "The user to log in as"),
     key("password-file", Kind::PasswordFile, "RINGKEEPER_PASSWORD_FILE", "user", "A file with the user's password"),
-    key("login", Kind::Login, "RINGKEEPER_LOGIN", "", "How to log in: digest, sasl or kerberos"),
-    key("keytab", Kind::File, "RINGKEEPER_KEYTAB", "user", "Kerberos: the user's key"),
-    key("server-principal", Kind::Name, "", "", "Kerberos: the server's principal, or its part before the host"),
-    key("trust-store", Kind::File, "RINGKEEPER_TRUST_STORE", "", "Speak TLS, and trust the certificates in this file"),
+    key("login", Kind::Login, "RINGKEEPER_LOGIN", "", "Authentication method: digest, sasl or kerberos"),
+    key("keytab", Kind::File, "RINGKEEPER_KEYTAB", "user", "Kerberos: the user's keytab"),
+    key("server-principal", Kind::Name, "", "", "Kerberos: the server's principal, or only its service name"),
+    key("trust-store", Kind::File, "RINGKEEPER_TRUST_STORE", "", "Use TLS, and trust the CA certificates in this file"),
     key("trust-store-password-file", Kind::PasswordFile, "RINGKEEPER_TRUST_STORE_PASSWORD_FILE", "trust-store", "A file with the password of the trust store"),
-    key("key-store", Kind::File, "RINGKEEPER_KEY_STORE", "", "The key and certificate to show to the server"),
+    key("key-store", Kind::File, "RINGKEEPER_KEY_STORE", "", "The client's private key and certificate"),
     key("key-store-password-file", Kind::PasswordFile, "RINGKEEPER_KEY_STORE_PASSWORD_FILE", "key-store", "A file with the password of the key store"),
-    key("any-host-name", Kind::Switch, "RINGKEEPER_ANY_HOST_NAME", "", "Accept a trusted certificate whatever host it names: true or false"),
+    key("any-host-name", Kind::Switch, "RINGKEEPER_ANY_HOST_NAME", "", "Skip host name verification of the server's certificate: true or false"),
 ];
 
 /// A key, and the one without which it has no meaning.

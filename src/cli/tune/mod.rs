@@ -21,10 +21,10 @@ use ringkeeper_config::{Config, ConfigError, Request};
 
 #[derive(Clone, Debug, Args)]
 pub struct TuneArgs {
-    /// The server's configuration, which names the journal's disk. Without it: the disk of the current directory.
+    /// The server's zoo.cfg, used to find the journal's disk [default: the disk of the current directory].
     pub zoo_cfg: Option<PathBuf>,
 
-    /// The network interface of clients and members [default: that of the default route]
+    /// The network interface for clients and members [default: the interface of the default route]
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
 }

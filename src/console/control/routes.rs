@@ -37,16 +37,16 @@ const fn everywhere(path: &'static str, serves: fn() -> MethodRouter<Control>, h
 #[rustfmt::skip]
 pub static ROUTES: &[Route] = &[
     everywhere("/metrics", || get(scrape::metrics), "every metric, for Prometheus"),
-    everywhere("/livez", || get(probes::live), "200 while every core answers, and while the server reads its data; needs no quorum"),
-    everywhere("/readyz", || get(probes::ready), "200 if the server is in a quorum, has caught up and its disk answers, else 503; the reason as JSON"),
-    everywhere("/ready", || get(probes::ready_as_keeper), "the same verdict with the JSON of ClickHouse Keeper"),
-    admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; with ?session=0x... whether its ensemble has that; needs no quorum"),
-    admin("POST", "/handover", || axum::routing::post(super::handover::run), "moves leadership away from this server, with ?to=ID to that one; no client loses its connection"),
-    admin("POST", "/end-session", || axum::routing::post(crate::end_session::by_command), "ends the session ?session=0x..., whichever member it uses; for the super user"),
+    everywhere("/livez", || get(probes::live), "liveness: 200 while every core responds, and while the server loads its data; needs no quorum"),
+    everywhere("/readyz", || get(probes::ready), "readiness: 200 if the server is in a quorum, has caught up and its disk responds, else 503; the JSON body gives the reason"),
+    everywhere("/ready", || get(probes::ready_as_keeper), "readiness, in ClickHouse Keeper's JSON format"),
+    admin("GET", "/member", || get(super::member::show), "this server's id, client ports, version and zxid, and its list of members; with ?session=0x... also whether that session exists; needs no quorum"),
+    admin("POST", "/handover", || axum::routing::post(super::handover::run), "transfers leadership from this server to another member, chosen with ?to=ID; no client loses its connection"),
+    admin("POST", "/end-session", || axum::routing::post(crate::end_session::by_command), "ends the session ?session=0x..., on whichever member it is connected to; needs the super user"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
     admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
     admin("POST", "/backup/room", || axum::routing::post(backup_source::make_room), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs authorization"),
-    admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions behind ?after=ZXID; needs authorization"),
+    admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs authorization"),
 ];
 
 pub(super) fn router(purpose: Purpose, control: &Control) -> Router {

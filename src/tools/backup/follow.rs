@@ -30,7 +30,7 @@ const DOUBT: Duration = Duration::from_secs(10);
 /// A trouble that lasts is said again after this long.
 const REMINDER: Duration = Duration::from_secs(60);
 /// Refusals do not pass by waiting, unless somebody is just replacing a certificate or a password.
-const REFUSALS: [&str; 5] = ["TLS with", "wants TLS", "certificate", "login has failed", "switched off"];
+const REFUSALS: [&str; 5] = ["TLS with", "wants TLS", "certificate", "access denied", "switched off"];
 const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// The log of a small tree grows to this length before the next snapshot.
 const LOG_BYTES: u64 = 64 << 20;
@@ -43,15 +43,15 @@ const PARTS_MIN: usize = 2;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct FollowArgs {
-    /// With --follow: how far back the directory reaches at least
+    /// With --follow: the minimum retention time
     #[arg(long, default_value = "7d", value_parser = parse_duration, value_name = "TIME")]
     keep: Duration,
 
-    /// With --follow: above this size the oldest files go sooner
+    /// With --follow: above this size, delete the oldest files even within --keep
     #[arg(long, default_value = "10G", value_parser = parse_room, value_name = "SIZE")]
     keep_size: u64,
 
-    /// With --follow: end with an error if no member has served for this long
+    /// With --follow: exit with an error if no member has served for this long
     #[arg(long, default_value = "1h", value_parser = parse_duration, value_name = "TIME")]
     give_up: Duration,
 }
@@ -283,7 +283,7 @@ impl<'a> Follower<'a> {
 
     fn leave_gap(&mut self, why: &str) -> Result<(), String> {
         let moment = self.reached.as_ref().map_or("", |(_, moment)| moment);
-        tell(&format!("the backup has a gap behind {moment}, and goes on with a new snapshot: {why} [RK7017]"));
+        tell(&format!("the backup has a gap after {moment}, and continues with a new snapshot: {why} [RK7017]"));
         self.open = None;
         // A cause that does not go away must not make snapshots without a pause.
         std::thread::sleep(POLL);

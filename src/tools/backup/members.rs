@@ -22,13 +22,13 @@ const RETRY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct MemberArgs {
-    /// The admin port of a member, or several with commas between them [default: 8080 on the hosts of --server]
+    /// Admin addresses of members, separated by commas [default: found from --server, usually port 8080]
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
     pub admin: Option<String>,
 
-    /// How long a member may be silent while it saves or restores
-    #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..=86_400), value_name = "SECONDS")]
-    timeout: u64,
+    /// How long to wait for a member that sends nothing during a save or restore
+    #[arg(long, default_value = "5m", value_parser = ringkeeper_client::time_flags::timeout, value_name = "TIME")]
+    timeout: Duration,
 
     /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.
     #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
@@ -166,7 +166,7 @@ impl Members {
     pub fn new(args: &MemberArgs) -> Result<Members, String> {
         let options = args.connect.options()?;
         let ports = AdminPorts::new(&options, args.admin.as_deref()).map_err(code("RK7013"))?;
-        let (patience, doubts_server) = (Duration::from_secs(args.timeout), args.server_is_named && !ports.is_guess);
+        let (patience, doubts_server) = (args.timeout, args.server_is_named && !ports.is_guess);
         Ok(Members {
             options,
             patience,

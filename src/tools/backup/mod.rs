@@ -36,11 +36,11 @@ pub struct BackupArgs {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Command {
-    /// Save all data to a file, or keep a directory current.
+    /// Save all data to a file, or back up continuously to a directory.
     Save(save::SaveArgs),
-    /// Load a backup and compare its digests; needs no server.
+    /// Load a backup and check its digests; needs no server.
     Verify(verify::VerifyArgs),
-    /// Replace all data by a backup, bring back one subtree, or prepare a new member.
+    /// Restore all data or one subtree from a backup, or prepare a new member's data directory.
     Restore(restore::RestoreArgs),
 }
 

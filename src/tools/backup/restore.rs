@@ -26,34 +26,34 @@ use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct RestoreArgs {
-    /// A file of `backup save`, a directory of `backup save --follow`, or - for standard input
+    /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
 
     /// For a directory: the state at this time (RFC 3339, "2h ago") or zxid [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = |text: &str| Moment::parse(text, ringkeeper_sys::clock::now().wall))]
     at: Option<Moment>,
 
-    /// Bring back only this znode and all below it, into the living tree; shows the difference first
+    /// Restore only this subtree into the running ensemble, after a preview
     #[arg(long, value_name = "ZNODE")]
     path: Option<String>,
 
-    /// With --path: only create the znodes that are gone; change and delete none
+    /// With --path: only create missing znodes; never change or delete any
     #[arg(long, requires = "path")]
     only_missing: bool,
 
-    /// Ask no server: prepare this empty data directory, or the one that this zoo.cfg names, for a member of a new ensemble
+    /// Restore offline, for a member of a new ensemble: an empty data directory, or a zoo.cfg that names one
     #[arg(long, value_name = "DIR", conflicts_with = "path")]
     data_dir: Option<PathBuf>,
 
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 
-    /// Say what would change, and change nothing
+    /// Show what would change, and change nothing
     #[arg(short = 'n', long)]
     dry_run: bool,
 
-    /// Take a file whose digest is not its server's, as Apache writes them while clients write
+    /// Accept a digest mismatch, which is normal in snapshots that Apache took during writes
     #[arg(long)]
     ignore_digest: bool,
 

@@ -25,7 +25,7 @@ pub struct SaveArgs {
     #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size", "give_up"])]
     file: Option<PathBuf>,
 
-    /// Keep this directory current with every transaction, until the command is stopped
+    /// Continuously save every transaction to this directory, until the command is stopped
     #[arg(long, value_name = "DIR")]
     follow: Option<PathBuf>,
 

@@ -14,7 +14,7 @@ use crate::shell::text::plural;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct VerifyArgs {
-    /// A file of `backup save`, a directory of `backup save --follow`, or - for standard input
+    /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
 }
 

@@ -25,7 +25,7 @@ pub struct HistoryArgs {
     #[arg(required_unless_present = "session")]
     path: Option<String>,
 
-    /// With all that is or was below it.
+    /// Include all descendants, also deleted ones.
     #[arg(short = 'r', long, visible_alias = "recursive")]
     subtree: bool,
 
@@ -33,15 +33,15 @@ pub struct HistoryArgs {
     #[arg(long, value_name = "0x..", value_parser = session)]
     session: Option<SessionId>,
 
-    /// Only changes after this: 2026-03-01T03:00:00Z, '2h ago', or a zxid.
+    /// Only changes after this time: 2026-03-01T03:00:00Z, '2h ago', or a zxid.
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
 
-    /// Only changes up to this.
+    /// Only changes up to this time.
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
 
-    /// Show only the newest so many.
+    /// Show only the newest COUNT changes.
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
     last: u32,
 
@@ -97,7 +97,11 @@ fn print(shell: &Shell, changes: &[Change]) -> Outcome {
         return changes.iter().try_for_each(|change| out.json(&serde_json::json!(change)));
     }
     let rows: Vec<_> = changes.iter().map(row).collect();
-    out.table(&["time", "zxid", "operation", "path", "size", "session", "address", "user"], &rows)
+    out.table(&["time", "zxid", "operation", "path", "size", "session", "address", "user"], &rows)?;
+    if out.format == Format::Table && changes.iter().any(|change| change.op == "expire") {
+        note("expire: the ephemeral znode was deleted because its session ended, by a normal close or by a timeout.");
+    }
+    Ok(())
 }
 
 fn row(change: &Change) -> Vec<Cell> {

@@ -37,7 +37,7 @@ pub(crate) fn bring_back(
     mut znodes: Vec<Znode>,
     Manner { yes, dry_run, only_missing }: Manner,
 ) -> ExitCode {
-    let shell = Shell::with(options.clone(), None, CommonFlags { output: None, yes, dry_run });
+    let shell = Shell::with(options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
     let outcome = check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
         // Any server will do. But an admin port that is named says which ensemble the user means.

@@ -20,21 +20,21 @@ use crate::shell::text::{ago, plural};
 
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples: ringkeeper undo /app/config\n          ringkeeper undo /app/config --to '2h ago'\nThe whole story: ringkeeper help deleted"
+    after_help = "Examples: ringkeeper undo /app/config\n          ringkeeper undo /app/config --to '2h ago'\nMore: ringkeeper help deleted"
 )]
 pub struct UndoArgs {
-    /// The znode; all below it is brought back, too.
+    /// The znode to revert, with all its descendants.
     path: String,
 
     /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo only the last deletion there, or the znode's last change].
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
 
-    /// Only create the znodes that are gone; change and delete none.
+    /// Only create missing znodes; never change or delete any.
     #[arg(long)]
     only_missing: bool,
 
-    /// Do not ask.
+    /// Do not ask for confirmation.
     #[arg(short, long, conflicts_with = "data_dir")]
     yes: bool,
 

@@ -18,7 +18,7 @@ use crate::operate::with_progress;
 use crate::shell::args::CommonFlags;
 use crate::shell::context::Shell;
 use crate::shell::failure::{Failure, Kind, Outcome};
-use crate::shell::output::{Format, note};
+use crate::shell::output::note;
 use crate::with_code;
 
 pub(super) const READING: &str = "reading the history";
@@ -28,15 +28,15 @@ const CLOCK_SLACK_MS: i64 = 5000;
 /// The options that `history` and `undo` share.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Place {
-    /// Print JSON, one object a line.
+    /// Print JSON, one object per line.
     #[arg(long)]
     json: bool,
 
-    /// Read this data directory, the one that this zoo.cfg names, or a followed backup, and ask no server.
+    /// Read offline from a data directory, a zoo.cfg's data directory, or a `backup save --follow` directory.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// A server's admin port [default: 8080 on the hosts of --server].
+    /// A server's admin address [default: found from --server, usually port 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
     admin: Option<String>,
 
@@ -46,7 +46,7 @@ pub(super) struct Place {
 
 impl Place {
     pub fn run(&self, yes: bool, dry_run: bool, command: impl FnOnce(&Shell) -> Outcome) -> ExitCode {
-        let flags = CommonFlags { output: self.json.then_some(Format::Json), yes, dry_run };
+        let flags = CommonFlags { output: None, json: self.json, yes, dry_run };
         let options = self.connect.options().map_err(|why| Kind::Usage.because(why));
         let outcome = options.and_then(|options| command(&Shell::with(options, self.admin.clone(), flags)));
         ExitCode::from(outcome.map_or_else(|failure| failure.report_as(flags.output), |()| 0))

@@ -13,7 +13,7 @@ use super::{at, refound};
 
 #[derive(Clone, Debug, Args)]
 pub struct DetachArgs {
-    /// The configuration that the server is to start with: standalone, or with other servers. It must be stopped.
+    /// The new zoo.cfg, standalone or with other members. The server must be stopped.
     pub zoo_cfg: PathBuf,
 }
 

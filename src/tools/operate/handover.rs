@@ -6,7 +6,7 @@ use super::admin_port::AdminPort;
 
 #[derive(Clone, Debug, Args)]
 pub struct HandoverArgs {
-    /// The next leader [default: the follower that is furthest].
+    /// The next leader [default: the most up-to-date follower].
     #[arg(long, value_name = "ID")]
     to: Option<u64>,
 

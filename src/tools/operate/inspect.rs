@@ -18,10 +18,10 @@ use crate::backup::followed;
 
 #[derive(Clone, Debug, Args)]
 pub struct InspectArgs {
-    /// A zoo.cfg, a data directory, a followed backup, or one snapshot, backup, journal or log file.
+    /// A zoo.cfg, a data directory, a `backup save --follow` directory, or one snapshot, backup, journal or log file.
     pub path: PathBuf,
 
-    /// Where the journal of a data directory lies, if not in it (dataLogDir).
+    /// Directory of the journal, if separate (dataLogDir).
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
 
@@ -29,19 +29,19 @@ pub struct InspectArgs {
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["transactions", "znodes"])]
     pub last: Option<usize>,
 
-    /// List every transaction that is still on disk, one a line.
+    /// List every transaction that is still on disk, one per line.
     #[arg(long, conflicts_with = "znodes")]
     pub transactions: bool,
 
-    /// List this znode and all below it, one a line.
+    /// List this znode and its descendants, one per line.
     #[arg(long, value_name = "ZNODE")]
     pub znodes: Option<String>,
 
-    /// Show data and ACLs too. They may hold secrets.
+    /// Also show values and ACLs, which may contain secrets.
     #[arg(long)]
     pub values: bool,
 
-    /// Print JSON; in a list, one object a line.
+    /// Print JSON; lists have one object per line.
     #[arg(long)]
     pub json: bool,
 }

@@ -19,15 +19,17 @@ pub struct PurgeArgs {
     /// A zoo.cfg, or a data directory. Its server must be stopped.
     path: PathBuf,
 
-    /// Where the journal of a data directory lies, if not in it (dataLogDir).
+    /// Directory of the journal, if separate (dataLogDir).
     #[arg(long, value_name = "DIR")]
     data_log_dir: Option<PathBuf>,
 
-    /// How many whole snapshots stay, with the journal behind them; on a member at least 2 [default: autopurge.snapRetainCount, or 3].
+    /// Number of complete snapshots to keep, with the journal after them; at least 2 on a member [default:
+    /// autopurge.snapRetainCount, or 3].
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
 
-    /// Delete all replaced histories and damaged files, too. Without it the last two histories and all damaged files stay.
+    /// Also delete all replaced data and damaged files that were set aside [default: keep the last two replaced copies
+    /// and all damaged files].
     #[arg(long)]
     set_aside: bool,
 

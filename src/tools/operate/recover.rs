@@ -28,11 +28,11 @@ pub struct RecoverArgs {
     #[arg(value_name = "SURVIVOR.json")]
     pub survivors: Vec<PathBuf>,
 
-    /// The voters that are gone for good, and will never start on their old data again.
+    /// The voters that are permanently lost and will never start with their old data again.
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     pub lost: Vec<i64>,
 
-    /// Carry out the plan with this name. Without it the plan is shown, and nothing is changed.
+    /// Execute the plan with this name [default: show the plan and change nothing].
     #[arg(long, value_name = "PLAN")]
     pub confirm: Option<String>,
 }

@@ -11,11 +11,11 @@ use super::records::utc;
 
 #[derive(Clone, Debug, Args)]
 pub struct SlowArgs {
-    /// Show only so many.
+    /// Show only the newest COUNT requests.
     #[arg(long, value_name = "COUNT")]
     last: Option<usize>,
 
-    /// Print JSON, one object a line.
+    /// Print JSON, one object per line.
     #[arg(long)]
     json: bool,
 

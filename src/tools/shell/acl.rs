@@ -15,10 +15,10 @@ use super::walk::{Visit, Walk, WalkOptions};
 pub struct AclArgs {
     #[arg(default_value = ".")]
     pub path: String,
-    /// The new list. PERMS are of cdrwa: create, delete, read, write, admin
+    /// The new ACL. PERMS are letters from cdrwa: create, delete, read, write, admin
     #[arg(value_parser = parse, value_name = "SCHEME:ID:PERMS")]
     pub entries: Vec<Acl>,
-    /// With all that is below
+    /// Include all descendants
     #[arg(short, long)]
     recursive: bool,
 }

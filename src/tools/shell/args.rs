@@ -13,10 +13,11 @@ pub struct ShellArgs {
     pub(super) command: Option<Command>,
     #[command(flatten)]
     pub(super) flags: CommonFlags,
-    /// The admin port of a ringkeeper server, for --at, who, owner, watchers and top; port 8080 is tried without it
+    /// A ringkeeper server's admin address, for --at, who, owner, watchers and top [default: found from --server,
+    /// usually port 8080]
     #[arg(long, global = true, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT", help_heading = "Connection")]
     pub(super) admin: Option<String>,
-    /// Refuse every change, and accept a server that has no quorum
+    /// Reject every write, and accept a read-only server that has no quorum
     #[arg(long, global = true, help_heading = "Connection")]
     pub(super) read_only: bool,
     #[command(flatten)]
@@ -25,22 +26,30 @@ pub struct ShellArgs {
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct CommonFlags {
-    /// Without it: table on a terminal, plain in a pipe
+    /// Output format [default: table on a terminal, plain in a pipe]
     #[arg(short, long, global = true, value_enum, value_name = "FORM", help_heading = "General")]
     pub output: Option<Format>,
-    /// Do not ask before a dangerous change
+    /// Print JSON, one object per line; the same as --output json
+    #[arg(long, global = true, conflicts_with = "output", help_heading = "General")]
+    pub json: bool,
+    /// Do not ask for confirmation
     #[arg(short, long, global = true, help_heading = "General")]
     pub yes: bool,
-    /// Print the changes, and make none
+    /// Show what would change, and change nothing
     #[arg(long, global = true, help_heading = "General")]
     pub dry_run: bool,
 }
 
 impl CommonFlags {
+    pub fn format(self) -> Option<Format> {
+        self.json.then_some(Format::Json).or(self.output)
+    }
+
     /// The options of one line, on top of those of the whole shell.
     pub fn over(self, base: CommonFlags) -> CommonFlags {
         CommonFlags {
-            output: self.output.or(base.output),
+            output: self.format().or(base.format()),
+            json: false,
             yes: self.yes || base.yes,
             dry_run: self.dry_run || base.dry_run,
         }
@@ -75,27 +84,27 @@ pub enum Command {
     Create(write::Create),
     /// Change a value
     Set(write::Set),
-    /// Create znodes, or write their values again so that watchers are told
+    /// Create znodes, or rewrite their values to trigger watches
     Touch(write::Touch),
-    /// Change a value in $EDITOR, without overwriting somebody else's change
+    /// Edit a value in $EDITOR, without overwriting a concurrent change
     Edit { path: String },
     /// Delete znodes
     #[command(visible_alias = "delete")]
     Rm(write::Rm),
-    /// Print or change who may do what
+    /// Print or change a znode's ACL
     #[command(after_help = "Example: acl -r /app auth::cdrwa world:anyone:r")]
     Acl(acl::AclArgs),
-    /// Make several changes, all or none
+    /// Apply several changes in one atomic transaction
     #[command(after_help = "Example: txn 'check /app 3' 'set /app/mode blue' 'rm /app/old'")]
     Txn {
-        /// create, set, rm, or check PATH VERSION; without any, the lines of standard input
+        /// create, set, rm, or check PATH VERSION [default: one operation per line of standard input]
         #[arg(value_name = "OPERATION")]
         operations: Vec<String>,
     },
     /// Copy between znodes, ensembles, directories and JSON lines
     #[command(after_help = "Example: cp -r /app json:app.jsonl")]
     Cp {
-        /// With all that is below
+        /// Include all descendants
         #[arg(short, long)]
         recursive: bool,
         #[command(flatten)]
@@ -103,34 +112,34 @@ pub enum Command {
     },
     /// Move a subtree
     Mv { source: String, target: String },
-    /// Compare two subtrees, or one with its past
+    /// Compare two subtrees, or a subtree with an earlier version
     #[command(after_help = "Examples: diff /app zk://staging:2181/app\n          diff /app --at '2h ago'")]
     Diff(copy::Diff),
-    /// Make the target equal to the source, by deleting too
+    /// Make the target identical to the source, deleting extra znodes
     #[command(after_help = "Example: sync dir:config /app/config")]
     Sync(copy::CopyArgs),
     /// Print each change, or run a program after it
     #[command(after_help = "Example: watch /app/config -- systemctl reload app")]
     Watch(watch::Watch),
-    /// Print a value, and each new one
+    /// Print a value, and print it again after each change
     Tail(watch::Subject),
     /// Run a program while holding a lock
     #[command(after_help = "Example: lock --wait 0 /locks/backup -- backup.sh")]
     Lock(lock::Lock),
     /// Run a program whenever this candidate is the leader
     Elect(lock::Claim),
-    /// Show who holds a lock or leads, and who waits
+    /// Show the holder of a lock or the leader of an election, and the waiting clients
     Who {
         #[arg(default_value = ".")]
         path: String,
     },
     /// Show the client that owns an ephemeral znode
     Owner { path: String },
-    /// Show the clients that are told when a znode changes
+    /// Show the clients that watch a znode
     Watchers {
         #[arg(default_value = ".")]
         path: String,
-        /// Or any znode below it
+        /// Include watches on descendants
         #[arg(short, long)]
         recursive: bool,
     },

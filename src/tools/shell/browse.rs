@@ -27,16 +27,16 @@ const UNPAGED_MAX: i32 = 1000;
 pub struct Ls {
     #[arg(default_value = ".")]
     path: String,
-    /// With size, children, version, time and owner
+    /// Also show size, children, version, modification time and owner
     #[arg(short, long)]
     long: bool,
-    /// The newest change first
+    /// Sort by modification time, newest first
     #[arg(short, long)]
     time: bool,
-    /// Only the first ones
+    /// List at most COUNT children
     #[arg(short = 'n', long, value_name = "COUNT")]
     limit: Option<usize>,
-    /// Only the names behind this one, which need not exist
+    /// List only names that sort after NAME, which need not exist
     #[arg(long, value_name = "NAME", default_value = "", hide_default_value = true)]
     after: String,
     #[command(flatten)]
@@ -168,10 +168,10 @@ fn columns(out: Output, listed: Vec<Listed>) -> Outcome {
 pub struct Tree {
     #[arg(default_value = ".")]
     path: String,
-    /// Only so many levels
+    /// Maximum depth
     #[arg(short, long, value_name = "LEVELS")]
     depth: Option<usize>,
-    /// With the beginning of each value
+    /// Also show the start of each value
     #[arg(short, long)]
     values: bool,
     #[command(flatten)]
@@ -216,7 +216,7 @@ pub fn tree(shell: &Shell, args: &Tree) -> Outcome {
 pub struct Du {
     #[arg(default_value = ".")]
     path: String,
-    /// How many levels get lines of their own
+    /// Maximum depth of the listed znodes
     #[arg(short, long, default_value_t = 1, value_name = "LEVELS")]
     depth: usize,
     /// Order by the number of znodes, not by bytes
@@ -252,31 +252,31 @@ pub fn du(shell: &Shell, args: &Du) -> Outcome {
 pub struct Find {
     #[arg(default_value = ".")]
     path: String,
-    /// The name fits this pattern, with * and ?
+    /// Match names against this pattern, with * and ?
     #[arg(long, value_parser = glob, value_name = "PATTERN")]
     name: Option<Regex>,
-    /// The path contains this regular expression
+    /// Match paths against this regular expression
     #[arg(long)]
     regex: Option<Regex>,
-    /// It is ephemeral
+    /// Only ephemeral znodes
     #[arg(short, long)]
     ephemeral: bool,
-    /// This session owns it
+    /// Only znodes owned by this session
     #[arg(long, value_name = "SESSION", value_parser = |text: &str| u64::from_str_radix(text.trim_start_matches("0x"), 16))]
     owner: Option<u64>,
-    /// Its value was written within this time
+    /// Only znodes modified within this time, like 1h
     #[arg(long, value_parser = text::parse_duration, value_name = "TIME")]
     newer: Option<Duration>,
-    /// Its value was not written within this time
+    /// Only znodes not modified within this time, like 7d
     #[arg(long, value_parser = text::parse_duration, value_name = "TIME")]
     older: Option<Duration>,
-    /// Its value is larger than this
+    /// Only znodes whose value is larger than SIZE
     #[arg(long, value_parser = text::parse_size, value_name = "SIZE")]
     larger: Option<u64>,
-    /// It has at least so many children
+    /// Only znodes with at least COUNT children
     #[arg(long, value_name = "COUNT")]
     children: Option<i32>,
-    /// Only so many levels
+    /// Maximum depth
     #[arg(short, long, value_name = "LEVELS")]
     depth: Option<usize>,
 }
@@ -319,10 +319,10 @@ pub struct Grep {
     pattern: String,
     #[arg(default_value = ".")]
     path: String,
-    /// Take a to z and A to Z as the same
+    /// Ignore the case of ASCII letters
     #[arg(short, long)]
     ignore_case: bool,
-    /// The pattern is plain text
+    /// Treat the pattern as literal text
     #[arg(short = 'F', long)]
     fixed: bool,
     /// Print only the paths

@@ -60,7 +60,7 @@ impl Shell {
     }
 
     pub fn out(&self) -> Output {
-        Output::new(self.flags.output)
+        Output::new(self.flags.format())
     }
 
     /// Every change of a znode passes here, as a verb and a path. Returns whether to make the changes.

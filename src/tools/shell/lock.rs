@@ -32,15 +32,15 @@ pub struct Lock {
 
 #[derive(Debug, Args)]
 pub struct Claim {
-    /// The znode below which all contenders queue; it is created if need be
+    /// The parent znode under which contenders queue; created if missing
     path: String,
-    /// What others see of this holder; without it, the host and the process id
+    /// The holder's name, as other clients see it [default: host name and process id]
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
-    /// Name the znode as this library does, so that its users respect it
+    /// Name the lock znode as this library does, to share the lock with its clients
     #[arg(long, value_enum, default_value_t = Library::Curator, value_name = "LIBRARY")]
     like: Library,
-    /// It finds RINGKEEPER_PATH and RINGKEEPER_FENCE in its environment
+    /// The program to run; gets RINGKEEPER_PATH and RINGKEEPER_FENCE (the fencing token) in its environment
     #[arg(last = true, required = true)]
     program: Vec<String>,
 }

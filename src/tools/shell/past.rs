@@ -14,10 +14,10 @@ use crate::history::source::{Source, moment, note_caveats, point};
 
 #[derive(Clone, Debug, Default, Args)]
 pub struct When {
-    /// As it was then: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
+    /// Read the state at this time: 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID'
     #[arg(long, value_name = "TIME")]
     pub at: Option<String>,
-    /// Read this data directory, the one that this zoo.cfg names, or a followed backup, and ask no server
+    /// Read offline from a data directory, a zoo.cfg's data directory, or a `backup save --follow` directory
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }

@@ -25,7 +25,7 @@ use super::text::sanitize;
 #[derive(Parser)]
 #[command(name = "", no_binary_name = true, about = None, override_usage = "COMMAND [OPTIONS] [ARGUMENTS]")]
 #[command(
-    after_help = "`help COMMAND` tells more. Tab completes, the right arrow takes a hint, Ctrl-R searches the history."
+    after_help = "`help COMMAND` shows details. Tab completes, the right arrow accepts a hint, Ctrl-R searches earlier commands."
 )]
 struct PromptLine {
     #[command(subcommand)]
@@ -45,12 +45,12 @@ enum PromptCommand {
     },
     /// Print the current znode
     Pwd,
-    /// Begin a session with other servers
+    /// Open a session with other servers
     Connect { servers: String },
-    /// Begin a session as this user; it asks for the password
+    /// Open a session as this user; prompts for the password
     Login {
         user: String,
-        /// By SASL with DIGEST-MD5, not by the scheme digest
+        /// Use SASL DIGEST-MD5 instead of the digest scheme
         #[arg(long)]
         sasl: bool,
     },

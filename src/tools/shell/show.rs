@@ -19,10 +19,10 @@ const UNPACKED_BYTES_MAX: u64 = 64 << 20;
 pub struct Cat {
     #[arg(default_value = ".", value_name = "PATH")]
     paths: Vec<String>,
-    /// As a hex dump
+    /// Print a hex dump
     #[arg(short = 'x', long)]
     hex: bool,
-    /// Unpack gzip first
+    /// Decompress the value with gzip first
     #[arg(short = 'z', long)]
     gunzip: bool,
     /// Indent JSON

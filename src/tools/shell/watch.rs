@@ -26,10 +26,10 @@ const BACKLOG: usize = 16_384;
 pub struct Subject {
     #[arg(default_value = ".")]
     path: String,
-    /// With all that is below
+    /// Include all descendants
     #[arg(short, long)]
     recursive: bool,
-    /// End after so many lines or runs
+    /// Exit after COUNT events
     #[arg(short = 'n', long)]
     count: Option<u64>,
 }
@@ -41,7 +41,7 @@ pub struct Watch {
     /// Begin with the event `start`, once the watch is set
     #[arg(short, long)]
     initial: bool,
-    /// It finds RINGKEEPER_EVENT and RINGKEEPER_PATH in its environment
+    /// The program to run for each event; gets RINGKEEPER_EVENT and RINGKEEPER_PATH in its environment
     #[arg(last = true)]
     pub program: Vec<String>,
 }

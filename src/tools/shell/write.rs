@@ -55,7 +55,7 @@ pub struct Create {
     /// Create missing parents, too
     #[arg(short, long)]
     parents: bool,
-    /// A znode that exists is left as it is, and is no error
+    /// Succeed without a change if the znode already exists
     #[arg(long, conflicts_with_all = ["sequential", "ttl"])]
     if_absent: bool,
 }
@@ -65,19 +65,19 @@ pub struct NodeArgs {
     pub path: String,
     #[command(flatten)]
     content: Content,
-    /// It ends with this session
+    /// Delete the znode when this session ends
     #[arg(short, long, group = "lifetime")]
     ephemeral: bool,
-    /// The server appends a rising number to the name
+    /// Append a sequence number to the name
     #[arg(short = 'S', long)]
     sequential: bool,
-    /// It ends after its last child
+    /// Delete the znode after its last child is deleted
     #[arg(long, group = "lifetime", conflicts_with = "sequential")]
     container: bool,
-    /// It ends when it has had no change and no child for this time
+    /// Delete the znode once it has no children and has not changed for this long
     #[arg(long, group = "lifetime", value_parser = text::parse_duration, value_name = "TIME")]
     ttl: Option<Duration>,
-    /// Who may do what; may be given several times. Without it, everybody may do everything
+    /// An ACL entry; may be repeated [default: world:anyone:cdrwa]
     #[arg(long, value_parser = acl::parse, value_name = "SCHEME:ID:PERMS")]
     acl: Vec<Acl>,
 }
@@ -206,13 +206,13 @@ pub fn touch(shell: &Shell, args: &Touch) -> Outcome {
 pub struct Rm {
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<String>,
-    /// With all that is below
+    /// Include all descendants
     #[arg(short, long)]
     recursive: bool,
-    /// In one transaction: all of it goes, or nothing. The server must know ClickHouse Keeper's writes
+    /// Delete in one atomic transaction; the server must support ClickHouse Keeper's write operations
     #[arg(long, requires = "recursive")]
     atomic: bool,
-    /// A znode that does not exist is no error
+    /// Ignore znodes that do not exist
     #[arg(short, long)]
     force: bool,
     /// Only if the znode has this version

@@ -22,10 +22,10 @@ use crate::shell::walk::Visit;
 pub struct Diff {
     /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is the pipe); with --at, a PATH
     source: String,
-    /// The same forms; with --at and without a target, the source as it is now
+    /// Same forms as SOURCE [default with --at: the current state of SOURCE]
     #[arg(required_unless_present = "at")]
     target: Option<String>,
-    /// Leave ACLs out
+    /// Ignore ACLs
     #[arg(long)]
     no_acl: bool,
     #[command(flatten)]

@@ -30,9 +30,9 @@ const SHOWN_MAX: usize = 10;
 pub struct CopyArgs {
     /// PATH, zk://HOST:PORT/PATH, dir:DIRECTORY or json:FILE (json:- is the pipe)
     source: String,
-    /// The same forms
+    /// Same forms as SOURCE
     target: String,
-    /// Leave ACLs out: new znodes are open to all
+    /// Do not copy ACLs: new znodes are open to everyone
     #[arg(long)]
     no_acl: bool,
 }
