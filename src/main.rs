@@ -103,7 +103,10 @@ fn read_command_line() -> Cli {
     match cli::profile::parse() {
         Ok(Ok(cli)) => cli,
         Ok(Err(error)) if std::env::args_os().nth(1).is_some_and(|it| it == "shell") => with_zkcli_hint(error).exit(),
-        Ok(Err(error)) => error.exit(),
+        Ok(Err(error)) => {
+            let words = Vec::from_iter(std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()));
+            cli::suggest::with_tips(error, &words).exit()
+        }
         Err(why) => {
             eprintln!("ringkeeper: {why} [RK6050]");
             std::process::exit(2)

@@ -7,12 +7,16 @@ pub mod args;
 pub mod cert;
 pub mod check;
 pub mod container;
+mod groups;
 pub mod health;
 pub mod log;
 mod log_targets;
 pub mod manual;
 pub mod profile;
+pub mod suggest;
 pub mod super_user;
+#[cfg(test)]
+mod tests;
 pub mod tune;
 
 pub use args::{Cli, Command};

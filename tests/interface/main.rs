@@ -5,6 +5,7 @@
 
 mod commands;
 mod exit_codes;
+mod help;
 mod served;
 mod settings;
 #[path = "../support/mod.rs"]

@@ -42,7 +42,8 @@ def commands(path: list[str]) -> Iterator[str]:
             short = [flag[1]] if flag[1] and flag[2] else []
             traits = ["value" if flag[3] else "switch", *short, *variables, *choices(entry)]
             yield f"{' '.join(path)}\t{flag[2] or flag[1]}\t{' '.join(traits)}"
-    for line in text.partition("\nCommands:\n")[2].partition("\n\n")[0].splitlines():
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0] if path else text.partition("\nOptions:\n")[0]
+    for line in re.findall(r"^  \w.*", listed, re.M):
         for name in [line.split()[0], *re.findall(r"\[alias(?:es)?: (\w+)]", line)]:
             if name != "help" or not path:
                 yield from commands([*path, name])

@@ -16,7 +16,7 @@ pub fn write(folder: &Path) -> io::Result<()> {
     for part in ["man1", "man7", "html"] {
         fs::create_dir_all(folder.join(part))?;
     }
-    for (topic, text) in pages::all() {
+    for (topic, text) in pages::with_merged() {
         fs::write(folder.join(format!("man7/ringkeeper-{topic}.7")), roff::render(topic, &blocks::parse(&text)))?;
         fs::write(folder.join(format!("html/{topic}.html")), html(topic, &text))?;
     }

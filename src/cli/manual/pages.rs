@@ -12,6 +12,52 @@ const BORROWED: &[(&str, &str)] = &[
     ("differences", include_str!("../../../tests/parity/differences.md")),
 ];
 
+/// Topics of earlier releases, and the pages that contain them now.
+pub const MERGED: &[(&str, &str)] = &[("elections", "faults"), ("reconfig", "member")];
+
+/// A page, and other words by which people ask for it.
+const KEYWORDS: &[(&str, &str)] = &[
+    ("backup", "restore clone backups pitr"),
+    ("configuration", "config"),
+    ("containers", "docker podman"),
+    ("deleted", "undelete"),
+    ("faults", "failover partition split-brain"),
+    ("from-zookeeper", "migrate migration"),
+    ("kubernetes", "k8s helm"),
+    ("leaders", "membership"),
+    ("locks", "lock recipe recipes mutex fencing"),
+    ("member", "add-node remove-node scale"),
+    ("model", "guarantees consistency acl acls permissions quota quotas znode kazoo curator"),
+    ("monitoring", "prometheus grafana"),
+    ("releases", "upgrade downgrade changelog"),
+    ("replace-ca", "rotate rotation authority ca"),
+    ("sasl", "authentication"),
+    ("secure", "security hardening"),
+    ("sessions", "session watch watches retry retries"),
+    ("start", "install tutorial quickstart"),
+    ("status", "troubleshooting"),
+    ("tls", "ssl mtls certificate certificates"),
+    ("tuning", "performance pinning"),
+];
+
+pub fn keywords_of(topic: &str) -> &'static str {
+    KEYWORDS.iter().find(|(name, _)| *name == topic).map_or("", |(_, words)| words)
+}
+
+pub fn for_keyword(word: &str) -> Option<&'static str> {
+    KEYWORDS.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(name, _)| *name)
+}
+
+/// [`all`], and each merged page under its earlier name too, so that bookmarks and `man` still find it.
+pub fn with_merged() -> Vec<(&'static str, String)> {
+    let mut pages = all();
+    for (old, new) in MERGED {
+        let page = pages.iter().find(|(name, _)| name == new).map(|(_, text)| (*old, text.clone()));
+        pages.extend(page);
+    }
+    pages
+}
+
 /// Every topic with its page.
 pub fn all() -> Vec<(&'static str, String)> {
     let written = WRITTEN.iter().chain(ALERTS).chain(BORROWED).map(|(name, text)| (*name, (*text).to_owned()));
@@ -45,4 +91,18 @@ pub fn codes() -> String {
     let mut chapters: Vec<&str> = CODES.iter().map(|(_, text)| *text).collect();
     chapters.sort_by_key(|text| text.split_once("\n## ").map(|(_, codes)| codes));
     format!("# Codes of warnings and errors\n\n{}", chapters.join("\n")).replace("\n#", "\n##")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_keyword_and_merged_topic_leads_to_a_page_and_hides_none() {
+        let names = Vec::from_iter(all().into_iter().map(|(name, _)| name));
+        let keywords = KEYWORDS.iter().flat_map(|(name, words)| words.split(' ').map(|word| (word, *name)));
+        for (word, name) in keywords.chain(MERGED.iter().copied()) {
+            assert!(names.contains(&name) && !names.contains(&word), "{word} -> {name}");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use ringkeeper_config::keys::{Class, KEYS, Key, Origin};
 use ringkeeper_console::control::{COMMANDS, ROUTES};
 use ringkeeper_machines::admin::{Metric, catalogue};
 
-use crate::cli::Cli;
+use crate::cli::{Cli, groups};
 
 pub fn pages() -> [(&'static str, String); 5] {
     [
@@ -21,24 +21,28 @@ pub fn pages() -> [(&'static str, String); 5] {
 }
 
 fn commands() -> String {
-    let mut page = "# Commands\n\n`ringkeeper help COMMAND` shows the arguments.\n\n| | |\n|---|---|\n".to_owned();
-    for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
-        let about = command.get_about().map(ToString::to_string).unwrap_or_default();
-        page += &format!("| `{}` | {} |\n", command.get_name(), escaped(&about));
+    let mut page = "# Commands\n\nAll commands, by task. `ringkeeper help COMMAND` shows a command's arguments and flags.\n\n\
+        - Every command that has JSON output takes `--json`.\n\
+        - Durations are written like `500ms`, `30s`, `1h30m` or `7d`. A number alone means seconds (days for `cert --days`).\n  \
+        `status`, `health`, `member` and `ok-to-stop` round their total wait up to whole seconds.\n\
+        - Without `--admin`, commands [find the admin port](../shell.md#finding-the-admin-port) from `--server`.\n".to_owned();
+    for (title, commands) in groups::of(&Cli::command()) {
+        page += &format!("\n## {title}\n\n| command | purpose |\n|---|---|\n");
+        page.extend(commands.iter().map(|(name, about)| format!("| `{name}` | {} |\n", escaped(about))));
     }
     page
 }
 
 fn settings() -> String {
-    const CHAPTERS: [&str; 4] = ["Of every server", "Of members of an ensemble", "Accepted without effect", "Refused"];
-    let mut chapters =
-        CHAPTERS.map(|title| format!("\n## {title}\n\n| setting | | default | in JVMFLAGS |\n|---|---|---|---|\n"));
+    const CHAPTERS: [&str; 4] = ["All servers", "Members of an ensemble", "Accepted without effect", "Rejected"];
+    let mut chapters = CHAPTERS
+        .map(|title| format!("\n## {title}\n\n| setting | meaning | default | in JVMFLAGS |\n|---|---|---|---|\n"));
     for Key { name, origin, default, class, doc } in KEYS {
         let (chapter, doc) = match class {
             Class::Honoured(_) => (0, (*doc).to_owned()),
             Class::Ensemble(_) => (1, (*doc).to_owned()),
             Class::Pointless(_, why) | Class::NotYet(_, why) => (2, format!("{doc}. No effect: {why}")),
-            Class::Refused(_, why, remedy) => (3, format!("{doc}. Refused: {why}; {remedy}")),
+            Class::Refused(_, why, remedy) => (3, format!("{doc}. Rejected: {why}; {remedy}")),
         };
         let flag = match origin {
             Origin::Native => String::new(),
@@ -48,14 +52,18 @@ fn settings() -> String {
         let live = if LIVE_KEYS.contains(name) { "; changes [without a restart](../reload.md)" } else { "" };
         chapters[chapter] += &format!("| `{name}` | {}{live} | {} | {flag} |\n", escaped(&doc), escaped(default));
     }
-    format!("# Settings\n\nEach may stand in zoo.cfg. A `*` stands for any ending.\n{}", chapters.concat())
+    format!(
+        "# Settings\n\nEvery setting can be written in zoo.cfg. A trailing `*` matches any suffix.\n\
+         A tick is `tickTime` milliseconds, and a learner is a follower or an observer.\n{}",
+        chapters.concat()
+    )
 }
 
 fn variables() -> String {
-    let mut page =
-        "# Variables of the image\n\nEach is one setting. [Containers](../containers.md) has those that do more.\n\n\
+    let mut page = "# Variables of the image\n\nEach of these environment variables sets one [setting](settings.md). \
+                    [Containers](../containers.md) describes the other variables.\n\n\
                     | variable | setting | default of the image |\n|---|---|---|\n"
-            .to_owned();
+        .to_owned();
     for (key, names, _, default) in VARIABLES {
         page += &format!("| `{}` | `{key}` | {default} |\n", names.join("`, `"));
     }
@@ -64,10 +72,10 @@ fn variables() -> String {
 }
 
 fn metrics() -> String {
-    let mut page =
-        "# Metrics\n\nAs [Prometheus](../monitoring.md) gets them. The word `mntr` has ZooKeeper's with `zk_` in front, \
+    let mut page = "# Metrics\n\nThe metrics exported to [Prometheus](../monitoring.md).\n\
+                    `mntr` prints ZooKeeper's metrics with the prefix `zk_`, \
                     and a summary as `zk_avg_NAME`, `zk_max_NAME` and so on.\n\n| metric | | kind |\n|---|---|---|\n"
-            .to_owned();
+        .to_owned();
     let mut metrics = catalogue();
     metrics.sort_by_key(|metric| metric.name);
     for Metric { name, kind, help } in metrics {
@@ -78,11 +86,11 @@ fn metrics() -> String {
 
 fn paths() -> String {
     let mut page =
-        "# HTTP paths\n\nAll that [the AdminServer](../http.md) answers. `admin.commandURL` moves `/commands`.\n\n\
+        "# HTTP paths\n\nEvery path of [the AdminServer](../http.md). `admin.commandURL` changes the prefix `/commands`.\n\n\
                     | path | | method |\n|---|---|---|\n"
             .to_owned();
     for route in ROUTES {
-        let ports = if route.is_on_every_port { ", also at the ports for metrics" } else { "" };
+        let ports = if route.is_on_every_port { ", also on the metrics ports" } else { "" };
         page += &format!("| `{}` | {} | {}{ports} |\n", route.path, escaped(route.help), route.method);
     }
     for command in COMMANDS {

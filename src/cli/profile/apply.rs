@@ -13,7 +13,7 @@ use ringkeeper_client::{http, parse_address};
 
 use super::file::{Entry, KEYS, Key, NEEDS, Profile};
 use super::store;
-use crate::cli::Cli;
+use crate::cli::{Cli, groups};
 
 const VARIABLE: &str = "RINGKEEPER_PROFILE";
 /// Its load goes only where the command line says: it takes neither the variable nor the default profile.
@@ -29,7 +29,7 @@ const REPLACERS: [&str; 3] = ["save", "restore", "undo"];
 
 /// The command line, with `--profile` on every command that connects.
 pub fn command() -> Command {
-    each(Cli::command(), &|command| {
+    each(groups::with_grouped_help(Cli::command()), &|command| {
         if !connects(&command) {
             return command;
         }

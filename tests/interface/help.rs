@@ -1,0 +1,75 @@
+//! `help WORD` and the tips after a wrong command line lead where a person meant to go.
+
+use crate::{outcome, ringkeeper};
+
+/// Scripts, alerts and bookmarks name these pages. One that is merged into another keeps its name as an alias.
+const PAGES: &str = "\
+    RingkeeperBackupStopped RingkeeperCertificateExpires RingkeeperClocksDiffer RingkeeperDigestsDiffer \
+    RingkeeperDiskFillsUp RingkeeperDiskFull RingkeeperDiskLow RingkeeperFrequentElections RingkeeperHistoryIsShort \
+    RingkeeperMemberBehind RingkeeperMemberDown RingkeeperNoLeader RingkeeperQuorumAtRisk RingkeeperSessionsExpiring \
+    RingkeeperSlowDisk RingkeeperTreeFillsUp RingkeeperTreeIsFull alerts audit backup building codes commands \
+    configuration console containers deleted differences disaster disks elections end-session faults from-bitnami \
+    from-keeper from-zookeeper history http index inspect journal kubernetes limits member memory metrics monitoring \
+    network ok-to-stop operations packages paths profiles reconfig recover releases reload restart sasl settings \
+    shell slow space start status tls tuning variables words zkcli";
+
+#[track_caller]
+fn said(line: &str, code: i32) -> String {
+    let (ended, text) = outcome(ringkeeper().args(line.split(' ')));
+    assert_eq!(ended, Some(code), "{line}: {text}");
+    text
+}
+
+#[test]
+fn every_released_page_is_still_a_topic_and_a_man_page() {
+    let folder = tempfile::tempdir().unwrap();
+    assert_eq!(outcome(ringkeeper().args(["help", "--write"]).arg(folder.path())).0, Some(0));
+    for page in PAGES.split(' ') {
+        assert!(said(&format!("help {page}"), 0).contains("\n==="), "{page} has no title");
+        assert!(folder.path().join(format!("man7/ringkeeper-{page}.7")).exists(), "{page}");
+    }
+}
+
+#[test]
+fn the_word_for_a_task_leads_to_its_page() {
+    for (page, words) in [
+        ("backup", "restore clone"),
+        ("replace-ca", "rotate CA"),
+        ("locks", "recipes lock"),
+        ("sessions", "watches"),
+        ("model", "guarantees acl quota"),
+    ] {
+        for word in words.split(' ') {
+            let text = said(&format!("help {word}"), 0);
+            assert!(text.starts_with(&format!("From `ringkeeper help {page}`")), "{word}: {text}");
+        }
+    }
+    assert!(said("help get", 0).contains("Usage: ringkeeper shell cat"));
+}
+
+#[test]
+fn other_words_are_searched() {
+    for (words, topic) in [("my disk is full", "space"), ("kubernets", "kubernetes"), ("snapCuont", "snapCount")] {
+        let text = said(&format!("help {words}"), 1);
+        assert!(text.contains(&format!("  ringkeeper help {topic}")), "{words}: {text}");
+    }
+}
+
+#[test]
+fn a_wrong_command_line_gets_the_right_tip() {
+    for (line, tip) in [
+        ("get /app", "`ringkeeper shell get`"),
+        ("--log-level warn restore backup", "`ringkeeper backup restore`"),
+        ("version", "`ringkeeper --version`"),
+        ("stauts", "`ringkeeper status`"),
+        ("rotate", "`ringkeeper help replace-ca`"),
+        ("xyzzy", "`ringkeeper --help`"),
+        ("backup restor", "'restore'"),
+        ("status -o json", "use --json"),
+        ("ok-to-stop --wait 60s", "--wait --timeout"),
+        ("ok-to-stop --wait=60", "--wait --timeout"),
+    ] {
+        let text = said(line, 2);
+        assert!(text.contains(tip) && text.matches("tip:").count() == 1, "{line}: {text}");
+    }
+}
