@@ -102,7 +102,8 @@ class Reader:
         return children[value].ephemeralOwner
 
     def end(self, session: int) -> None:
-        subprocess.run(["ringkeeper", "end-session", hex(session), "--server", self.members[1].where, "--admin", f"127.0.0.1:{self.admin_port}"],
+        member = ["--server", self.members[1].where, "--admin", f"127.0.0.1:{self.admin_port}"]
+        subprocess.run(["ringkeeper", "end-session", hex(session), *member],
                        env=self.environment | {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}, check=True)
 
 
@@ -218,7 +219,7 @@ def test_a_leader_stops_when_disconnected_and_stands_again(reader: Reader, name:
     two = reader.start(name, "two")
     reader.await_children("/leaders/mailer", 2)
     who = manual.run("ringkeeper", "shell", "--server", reader.members.hosts, "who", "/leaders/mailer", env=reader.environment)
-    assert re.search(r"one\n.*two\n", who)
+    assert re.search(r"\tone\t.*\nwaits.*\ttwo\t", who)
     line.cut(is_silent=True)
     one.prints("stopped leading")
     assert not two.lines("leading")
