@@ -22,8 +22,10 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
     if users.is_empty() || must_log_in || !is_first || !(is_new || reminder.exists()) {
         return Ok(());
     }
-    let refusal =
-        |why: String| Refusal { text: format!("cannot give the root to the users: {why} [RK1504]"), exit_code: 2 };
+    let refusal = |why: String| Refusal {
+        text: format!("cannot restrict the root ACL to the users: {why} [RK1504]"),
+        exit_code: 2,
+    };
     let port = config.client.client_addr.ok_or_else(|| {
         refusal("there is no plain port; keep others out with ZOO_CFG_sessionRequireClientSASLAuth=true".to_owned())
     })?;
@@ -36,7 +38,7 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
         while let Err(error) = close_root(&options, &acl, since_ms) {
             // A server that gives no session lets nobody else in, either.
             if !matches!(error, Error::Unreachable(_)) {
-                tracing::warn!(code = "RK1504", %error, "the root is still open to everybody; trying again");
+                tracing::warn!(code = "RK1504", %error, "the root ACL is still open to everybody; trying again");
             }
             thread::sleep(Duration::from_secs(1));
         }
@@ -51,7 +53,7 @@ fn close_root(options: &Options, acl: &[Acl], since_ms: i64) -> Result<(), Error
     match client.children("/", false).wait() {
         // The volume is new, and the tree is older. Anonymous clients may depend on it.
         Ok((names, root)) if root.aversion == 0 && has_older(&client, &names, since_ms) => {
-            tracing::warn!(code = "RK1504", "the root stays open to everybody, because the tree is in use");
+            tracing::warn!(code = "RK1504", "the root ACL stays open to everybody, because the tree is in use");
             return Ok(());
         }
         Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => {}

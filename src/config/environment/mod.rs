@@ -71,7 +71,8 @@ impl<'a> Environment<'a> {
             "RINGKEEPER_FIRST_ID" => "write a number",
             _ => "write a number; in a StatefulSet, remove it and set RINGKEEPER_FIRST_ID=1",
         };
-        let parse = |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is no id"), remedy));
+        let parse =
+            |text: String| text.parse().map_err(|_| wrong(format!("{name}={text} is not a valid server id"), remedy));
         self.take(name)?.map(parse).transpose()
     }
 
@@ -80,7 +81,7 @@ impl<'a> Environment<'a> {
         let given = self.number("ZOO_MY_ID")?.or(self.number("ZOO_SERVER_ID")?).or(self.number("ZOOKEEPER_SERVER_ID")?);
         let has = |name: &str| self.left.contains_key(name);
         if given.is_none() && has("ZOOKEEPER_SERVERS") && !has("ZOO_SERVERS") && !has("RINGKEEPER_FIRST_ID") {
-            return Err(wrong("ZOOKEEPER_SERVERS is set, and no id", "set ZOOKEEPER_SERVER_ID"));
+            return Err(wrong("ZOOKEEPER_SERVERS is set without a server id", "set ZOOKEEPER_SERVER_ID"));
         }
         let (None, Some(first)) = (given, self.number("RINGKEEPER_FIRST_ID")?) else { return Ok(given.map(u64::from)) };
         match host.split('.').next().and_then(|name| name.rsplit_once('-')?.1.parse::<u32>().ok()) {
@@ -103,7 +104,7 @@ impl<'a> Environment<'a> {
             let is_asked =
                 if name.ends_with("PORT") { self.take(name)?.is_some() } else { self.switch(name)? == Some(true) };
             if is_asked && !is_there {
-                let problem = format!("{name} asks for a protection that the mounted zoo.cfg lacks");
+                let problem = format!("{name} enables a security feature that the mounted zoo.cfg lacks");
                 let remedy = "write its settings into that file, which wins over variables, or remove the variable";
                 return Err(ConfigError::new(ConfigErrorKind::Contradiction, None, problem, remedy));
             }

@@ -112,7 +112,7 @@ impl Written {
     fn lines(&mut self, name: &str, text: &str) -> Result<(), ConfigError> {
         for (number, line) in (1..).zip(text.split_whitespace()) {
             let malformed =
-                || wrong(format!("word {number} of {name} is no setting"), "write KEY=VALUE without blanks");
+                || wrong(format!("word {number} of {name} is not a setting"), "write KEY=VALUE without blanks");
             let (key, value) = line.split_once('=').ok_or_else(malformed)?;
             self.set(key, value);
         }
