@@ -37,11 +37,14 @@ fn the_word_for_a_task_leads_to_its_page() {
         ("replace-ca", "rotate CA"),
         ("locks", "recipes lock"),
         ("sessions", "watches"),
-        ("model", "guarantees acl quota"),
+        ("model", "guarantees acl"),
+        ("zkcli", "quota"),
     ] {
         for word in words.split(' ') {
             let text = said(&format!("help {word}"), 0);
             assert!(text.starts_with(&format!("From `ringkeeper help {page}`")), "{word}: {text}");
+            let is_synonym = ["rotate", "recipes"].contains(&word);
+            assert!(is_synonym || text.to_lowercase().contains(&word.to_lowercase()), "{page} does not cover {word}");
         }
     }
     assert!(said("help get", 0).contains("Usage: ringkeeper shell cat"));

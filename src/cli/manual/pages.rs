@@ -27,7 +27,7 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("leaders", "membership"),
     ("locks", "lock recipe recipes mutex fencing"),
     ("member", "add-node remove-node scale"),
-    ("model", "guarantees consistency acl acls permissions quota quotas znode kazoo curator"),
+    ("model", "guarantees consistency acl acls permissions znode kazoo curator"),
     ("monitoring", "prometheus grafana"),
     ("releases", "upgrade downgrade changelog"),
     ("replace-ca", "rotate rotation authority ca"),
@@ -38,6 +38,7 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("status", "troubleshooting"),
     ("tls", "ssl mtls certificate certificates"),
     ("tuning", "performance pinning"),
+    ("zkcli", "quota quotas"),
 ];
 
 pub fn keywords_of(topic: &str) -> &'static str {
