@@ -159,7 +159,7 @@ fn words_are_answered_at_both_ports_and_tell_of_their_own_clients() {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
-    wait_for(&server, "from no authority");
+    wait_for(&server, "not signed by a trusted CA");
 }
 
 /// This client is not let in.
@@ -210,7 +210,7 @@ fn new_certificates_are_served_without_a_restart_and_bad_ones_are_not() {
     copy("sealed.pem", &key);
     copy("server.pem", &key);
     copy("stranger.pem", &trust);
-    wait_for(&server, "is one of: CN=client,O=Tests");
+    wait_for(&server, "the trust store has: CN=client,O=Tests");
     assert!(word(connect(port, "stranger.pem"), "srvr").contains("Mode"));
     word_fails(connect(port, "client.pem"));
     assert_eq!(error(&ask(&mut client, &wire::read(2, OpCode::Exists, "/"))), 0, "who is there stays");
@@ -246,7 +246,7 @@ fn the_stores_of_clients_and_members_are_looked_at_before_a_start() {
     for line in [
         "# TLS serves the certificate of CN=server,O=Tests for localhost, 127.0.0.1, ::1, valid until",
         "# TLS between members shows the certificate of CN=server,O=Tests for localhost, 127.0.0.1, ::1, valid until",
-        "# TLS: members must show a certificate that is from or is one of: CN=Test Authority,O=Tests",
+        "# TLS: members must show a certificate that is trusted; the trust store has: CN=Test Authority,O=Tests",
     ] {
         assert!(text.contains(line), "{line} is not in {text}");
     }
@@ -349,7 +349,7 @@ fn the_load_generator_speaks_tls() {
     let full = again["handshakes"].as_u64().unwrap() - again["resumed"].as_u64().unwrap();
     assert!(full <= 2, "only the first handshake of each client is a full one: {again}");
     for (stores, reason) in [
-        ("--trust-store alone.pem --key-store client.pem", "from no authority"),
+        ("--trust-store alone.pem --key-store client.pem", "not signed by a trusted CA"),
         ("--trust-store authority.pem --measure handshakes", "TLS with"),
     ] {
         let refusal = String::from_utf8(bench(stores).stderr).unwrap();

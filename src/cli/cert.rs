@@ -116,8 +116,19 @@ fn lines(folder: &Path, servers: &[Vec<String>], clients: &[String], secret: Opt
         let name = &names[0];
         write!(
             text,
-            "# zoo.cfg of {name}, which needs {name}.pem and authority.pem\n\
+            "# For TLS with clients, in zoo.cfg of {name}, which needs {name}.pem and authority.pem\n\
              secureClientPort=2281\nssl.keyStore.location={folder}/{name}.pem\nssl.trustStore.location={folder}/authority.pem\n{secret}\n"
+        )
+        .expect("a String takes everything");
+    }
+    for name in servers.iter().map(|names| &names[0]) {
+        // With such a CA, a client could pass for a member.
+        let off = if clients.is_empty() { "" } else { "# " };
+        write!(
+            text,
+            "# Or, for TLS between members, in zoo.cfg of {name}. Use a directory whose CA signs no client certificates.\n\
+             {off}sslQuorum=true\n{off}ssl.quorum.keyStore.location={folder}/{name}.pem\n\
+             {off}ssl.quorum.trustStore.location={folder}/authority.pem\n\n"
         )
         .expect("a String takes everything");
     }

@@ -1,7 +1,7 @@
 //! `check-config`: what a server would make of a configuration on this machine, without starting one.
 
 use std::io::{ErrorKind, IsTerminal, Write};
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 use ringkeeper_auth::tls::{Context, unlike_java};
@@ -51,13 +51,17 @@ impl Findings {
     fn keys(&mut self, config: &Config) {
         let secure = &config.client.secure;
         let https = config.http.admin.iter().chain(&config.http.metrics).filter_map(|port| port.tls.as_ref());
+        let https = https.filter(|tls| !secure.is_on() || **tls != secure.tls);
         for tls in secure.is_on().then_some(&secure.tls).into_iter().chain(config.members_tls()).chain(https) {
             match Context::open(tls, &|path| std::fs::read(path)) {
                 Ok(keys) => {
-                    for (is_well, what) in keys.served.lines(super::seconds_now()) {
+                    for (is_well, what) in keys.lines(super::seconds_now()) {
                         if is_well { &mut self.facts } else { &mut self.warnings }.push(what);
                     }
                     self.warnings.extend_from_slice(keys.weaknesses());
+                    if config.members_tls() == Some(tls) {
+                        self.warnings.extend(rejected_by_members(&keys, config));
+                    }
                 }
                 Err(error) => self.errors.push(error),
             }
@@ -127,6 +131,20 @@ impl Findings {
             }
         }
     }
+}
+
+/// Only a warning: the other members may have other trust stores.
+fn rejected_by_members(keys: &Context, config: &Config) -> Option<String> {
+    let mut names = Vec::new();
+    for host in config.ensemble.as_ref()?.own.addresses.iter().map(|at| &at.host) {
+        let ips = Vec::from_iter((&**host, 0).to_socket_addrs().into_iter().flatten().map(|at| at.ip()));
+        if !ips.iter().any(|ip| ip.is_unspecified()) {
+            names.push(host.clone());
+            names.extend(ips.iter().map(ToString::to_string).filter(|ip| ip != host));
+        }
+    }
+    let (why, label) = (keys.rejects_itself(&names)?, keys.label());
+    Some(format!("members with these TLS settings would reject this server ({label}): {why} [RK1203]"))
 }
 
 /// Prints the report. Returns the exit code.

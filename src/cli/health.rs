@@ -5,16 +5,20 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ringkeeper_auth::tls::{Context, PeerKind, Settings};
 use ringkeeper_client::Options;
-use ringkeeper_config::{Config, ConfigError, Request};
+use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
-    /// The server's zoo.cfg. Without it: the one of this container, or else the defaults of `serve`.
+    /// The server's zoo.cfg [default: this container's configuration, or the defaults of `serve`].
     pub zoo_cfg: Option<PathBuf>,
 
-    /// Ask again for so long, until the server serves.
-    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    /// Wait up to this long for the server to serve, like 30s or 5m.
+    #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
     pub wait: u64,
 }
 
@@ -38,25 +42,47 @@ pub fn run(args: &HealthArgs) -> Result<(), String> {
     }
 }
 
-/// A port for TLS may want a client's certificate, so only plain ports are asked.
 fn ask(args: &HealthArgs) -> Result<String, String> {
     let config = config_of(args).map_err(|error| error.to_string())?;
-    let http = config.http.admin.iter().chain(&config.http.metrics).find(|port| port.speaks_plain);
-    let port = config.client.client_addr.or(http.map(|port| port.address));
-    let server = from_here(port.ok_or("the server has no plain port for clients or for HTTP")?).to_string();
-    let options = Options { connect_timeout: Duration::from_secs(5), ..Options::new(&server)? };
-    if config.client.client_addr.is_none() {
-        ringkeeper_client::http::request(&options, &server, "GET", "/readyz").map_err(|error| error.to_string())?;
-        return Ok("serving".to_owned());
-    }
+    let Some(port) = config.client.client_addr else {
+        let ports = config.http.admin.iter().chain(&config.http.metrics);
+        let port = ports.min_by_key(|port| !port.speaks_plain);
+        let answer = get(port.ok_or("the server has neither a plain client port nor an HTTP port")?, "/readyz");
+        return answer.map(|_| "serving".to_owned()).map_err(|why| no_quorum(&config).unwrap_or(why));
+    };
+    let server = from_here(port).to_string();
+    let options = Options { connect_timeout: TIMEOUT, ..Options::new(&server)? };
     let answer = ringkeeper_client::ask(&options, &options.servers[0], "srvr").map_err(|error| error.to_string())?;
     match ringkeeper_client::field(&answer, "Mode") {
-        None | Some("read-only") => Err(format!("{server} has no leader")),
+        None | Some("read-only") => Err(no_quorum(&config).unwrap_or_else(|| format!("{server} has no leader"))),
         Some(mode) if config.ensemble.is_some_and(|it| !it.members.contains_key(&it.my_id)) => {
             Ok(format!("serving as {mode}, but not a member"))
         }
         Some(mode) => Ok(format!("serving as {mode}")),
     }
+}
+
+/// The member's own account of why it has no leader, if its admin port gives one.
+fn no_quorum(config: &Config) -> Option<String> {
+    let id = config.ensemble.as_ref()?.my_id.to_string();
+    // Another member on this host may have taken the port.
+    let told = get(config.http.admin.as_ref()?, "/member").ok().filter(|told| told["id"] == *id)?;
+    let problems = told["certificate_problems"].as_array()?.iter().filter_map(Value::as_str);
+    let reasons = Vec::from_iter([told["no_quorum_reason"].as_str()?].into_iter().chain(problems));
+    Some(format!("server {id} has no leader: {}", reasons.join("; ").replace(char::is_control, "?")))
+}
+
+/// An HTTPS port is asked with its own stores. Its certificate need not name the loopback address.
+fn get(port: &HttpPort, target: &str) -> Result<Value, String> {
+    let open = |settings: &Settings| {
+        let dialling = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
+        let named_as_configured = |why: String| why.replace(PeerKind::Members.prefix(), settings.others.prefix());
+        Context::open(&dialling, &|path| std::fs::read(path)).map_err(named_as_configured)
+    };
+    let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(open).transpose()?.and_then(Context::into_client);
+    let server = from_here(port.address).to_string();
+    let options = Options { tls, connect_timeout: TIMEOUT, ..Options::new(&server)? };
+    ringkeeper_client::http::request(&options, &server, "GET", target).map_err(|error| error.to_string())
 }
 
 fn config_of(args: &HealthArgs) -> Result<Config, ConfigError> {

@@ -108,7 +108,7 @@ fn exchange(
     let (status, mut body) = (transfer.head().map_err(failed)?.status, Vec::new());
     transfer.take(dial::ANSWER_BYTES_MAX as u64).read_to_end(&mut body).map_err(failed)?;
     let body: Value = serde_json::from_str(&String::from_utf8_lossy(&body)).unwrap_or_default();
-    let why = match body["error"].as_str() {
+    let why = match body["error"].as_str().or(body["reason"].as_str()) {
         _ if (200..300).contains(&status) && !body.is_null() => return Ok(body),
         Some(why) => format!("{address}: {why}"),
         None => format!("{address} does not serve {target} (status {status:03}); this needs a ringkeeper server"),
@@ -145,6 +145,12 @@ mod tests {
             assert_eq!(answered_with(response), Ok(7.into()), "{response:?}");
         }
         assert!(matches!(answered_with("HTTP/1.1 403\r\n\r\n"), Err(Error::Login(_))));
+    }
+
+    #[test]
+    fn a_failed_probe_gives_its_reason() {
+        let error = answered_with("HTTP/1.1 503\r\n\r\n{\"ready\":false,\"reason\":\"no leader\"}").unwrap_err();
+        assert!(error.to_string().ends_with(": no leader"), "{error}");
     }
 
     #[test]

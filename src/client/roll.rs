@@ -122,6 +122,23 @@ impl Roll {
         let (left, all) = (view.voters().filter(|id| counts(*id)).count(), view.voters().count());
         Err(format!("{left} of {all} voters would be in step, which is no quorum{absent}"))
     }
+
+    /// Errors: why these members must keep running. Any stop can cause an election, which needs new handshakes. So with
+    /// a certificate problem only members that do not serve anyway may stop.
+    #[doc(hidden)]
+    pub fn may_stop(&self, ids: &[ServerId], certificate_problem: Option<&str>) -> Result<(), String> {
+        self.has_quorum(&self.view, ids)?;
+        match certificate_problem.filter(|_| ids.iter().any(|id| self.mode(*id).is_some())) {
+            Some(problem) => Err(format!("the ensemble may not recover, because {problem}")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// From an answer to `srvr`.
+#[doc(hidden)]
+pub fn certificate_problems(srvr: &str) -> impl Iterator<Item = &str> {
+    srvr.lines().filter_map(|line| line.strip_prefix("Certificate problem: "))
 }
 
 /// Where a member's line says that its clients connect. A line has no port for TLS, and may have none at all.

@@ -75,6 +75,7 @@ pub struct HttpKeys {
     pub admin_unified: bool,
     pub admin_forces_https: bool,
     pub admin_needs_certificate: bool,
+    pub admin_uses_client_tls: bool,
     pub prometheus: bool,
     metrics_host: Option<Setting>,
     pub metrics_port: Option<u16>,
@@ -145,20 +146,25 @@ fn address(port: u16, host: &Option<Setting>, outside: &dyn Outside) -> Result<S
 
 fn admin(draft: &Draft, outside: &dyn Outside) -> Result<HttpPort, ConfigError> {
     let keys = &draft.http;
-    let speaks_tls = keys.admin_unified || keys.admin_forces_https;
+    let speaks_tls = keys.admin_unified || keys.admin_forces_https || keys.admin_uses_client_tls;
+    let speaks_plain = !speaks_tls || keys.admin_unified && !keys.admin_forces_https;
     let mut address = address(keys.admin_port.unwrap_or(8080), &keys.admin_address, outside)?;
     // Its answers show sessions and paths. ZooKeeper 3.9 offers them to the network unasked, 3.10 to nobody (AD-01).
     if keys.admin_enabled.is_none() && keys.admin_port.is_none() && keys.admin_address.is_none() && !speaks_tls {
         address.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    let tls = speaks_tls.then(|| tls::Settings {
-        others: PeerKind::Operators,
-        client_auth: if keys.admin_needs_certificate { ClientAuth::Need } else { ClientAuth::None },
+    let (clients, members) = (&draft.config.client.secure.tls, &draft.config.quorum.secure.tls);
+    let base = match keys.admin_uses_client_tls {
+        true => clients.clone(),
+        false => tls::Settings { others: PeerKind::Operators, client_auth: ClientAuth::None, ..members.clone() },
+    };
+    let tls = speaks_tls.then_some(tls::Settings {
+        client_auth: if keys.admin_needs_certificate { ClientAuth::Need } else { base.client_auth },
         callers_are_named: false,
-        ..draft.config.quorum.secure.tls.clone()
+        ..base
     });
     let is_required = keys.admin_port.is_some() && draft.config.ensemble.is_none(); // AD-16
-    Ok(HttpPort { address, key: "admin.serverPort", is_required, speaks_plain: !keys.admin_forces_https, tls })
+    Ok(HttpPort { address, key: "admin.serverPort", is_required, speaks_plain, tls })
 }
 
 fn metrics(keys: &HttpKeys, outside: &dyn Outside) -> Result<Vec<HttpPort>, ConfigError> {

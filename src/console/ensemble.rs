@@ -155,9 +155,10 @@ fn call(
         let (goal, zxid) = (roll.leader()?.0, roll.zxid(id)?);
         if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == goal.epoch()).then(|| goal.0 - zxid.0) }
     };
+    let problem = locked(&texts).values().find_map(|it| roll::certificate_problems(it).next()).map(str::to_owned);
     let row = |id| Row {
         trouble: (!roll.is_in_step(id)).then(|| roll.state(id)),
-        must_stay: roll.has_quorum(&roll.view, &[id]).err(),
+        must_stay: roll.may_stop(&[id], problem.as_deref()).err(),
         behind: behind(id),
         is_voter: roll.view.is_voter(id),
         line: roll.view.members.get(&id).map(|it| it.to_text()),

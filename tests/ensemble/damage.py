@@ -275,7 +275,7 @@ def an_ensemble_without_a_good_quorum_waits_for_recover() -> None:
             os.truncate(hosts[sid].disk / "log/ringkeeper/journal.0000000000000001", 0)
         before = [data_files(host.disk) for host in hosts.members[1:]]
         hosts.launch()
-        wait_for("the roll call", lambda: hosts[1].words.count("no history to vote with") >= 2, 30)
+        wait_for("the roll call", lambda: hosts[1].words.count("no data to vote with") >= 2, 30)
         expect(not any(host.status() for host in hosts.members), "one good disk of three serves")
         hosts.down()
         expect(all(was.items() <= data_files(host.disk).items() for was, host in zip(before, hosts.members[1:], strict=True)), "files")

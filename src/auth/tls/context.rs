@@ -20,7 +20,9 @@ use super::names::Facts;
 use super::settings::{ClientAuth, PeerKind, Settings, StoreFile};
 use super::store::{self, Identity, Store};
 use super::trust::Trust;
-use super::{curves, diagnosis, groups, pem};
+use super::{curves, diagnosis, expiry, groups, pem};
+
+const WEEKS_4: i64 = 28 * 24 * 3600;
 
 /// The result of opening the stores once. A session keeps the context that it began with.
 pub struct Context {
@@ -35,6 +37,9 @@ pub struct Context {
     pub(super) dialled_named_by: Option<&'static str>,
     pub served: Served,
     weaknesses: Vec<String>,
+    pub(super) chain: Vec<CertificateDer<'static>>,
+    pub(super) trust: Option<Arc<Trust>>,
+    first_to_expire: Facts,
 }
 
 /// The served certificate and the demands on peers, for the operator.
@@ -53,7 +58,6 @@ impl Served {
     /// One line on the certificate and one on the admitted peers, each with `false` if it is a warning. `now`: seconds
     /// since 1970.
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
-        const WEEKS_4: i64 = 28 * 24 * 3600;
         let Facts { subject, hosts, valid: (from, to), until, .. } = &self.certificate;
         let names = if hosts.is_empty() { "no host".to_owned() } else { hosts.join(", ") };
         let (serves, others) = match self.others {
@@ -74,11 +78,11 @@ impl Served {
             }
             auth => {
                 let need = if auth == ClientAuth::Need { "must" } else { "may" };
-                let named = if self.are_named { "names where they are and " } else { "" };
+                let named = if self.are_named { "names their host and " } else { "" };
                 let (some, count) =
                     (self.trusted.iter().take(5).cloned().collect::<Vec<_>>().join("; "), self.trusted.len());
                 let more = if count > 5 { format!(" and {} others", count - 5) } else { String::new() };
-                format!("{need} show a certificate that {named}is from or is one of: {some}{more}")
+                format!("{need} show a certificate that {named}is trusted; the trust store has: {some}{more}")
             }
         };
         let is_well = (*from..to - WEEKS_4).contains(&now);
@@ -162,6 +166,7 @@ impl Context {
                 .collect()
         };
         let weaknesses = [weak("keyStore", &own), weak("trustStore", &trusted)].concat();
+        let first_to_expire = expiry::first_to_expire(&own, &trusted).unwrap_or_else(|| certificate.clone());
         let subjects = trusted.iter().filter_map(|trusted| Facts::of(trusted)).map(|facts| facts.subject).collect();
         let trust = match trusted.is_empty() {
             true => None,
@@ -175,7 +180,7 @@ impl Context {
             |error: Error| format!("{prefix}enabledProtocols and {prefix}ciphersuites leave nothing to speak: {error}");
         let dials = trust.clone().filter(|_| are_dialled);
         let dials = dials.map(|trust| client_config(&key, trust, &provider, &versions)).transpose().map_err(nothing)?;
-        let asked = trust.filter(|_| settings.client_auth != ClientAuth::None);
+        let asked = trust.clone().filter(|_| settings.client_auth != ClientAuth::None);
         let fast = Arc::new(groups::without_p384(&provider));
         let mut accepts_fast = server_config(key.clone(), asked.clone(), fast, &versions).map_err(nothing)?;
         let accepts = server_config(key, asked, provider, &versions).map_err(nothing)?;
@@ -198,7 +203,29 @@ impl Context {
                 are_named: settings.callers_are_named,
             },
             weaknesses,
+            chain: own,
+            trust,
+            first_to_expire,
         })
+    }
+
+    /// The earliest expiry in this server's chain, in seconds since 1970, and which certificate has it.
+    #[doc(hidden)]
+    pub fn first_expiry(&self) -> (i64, String) {
+        let (first, prefix) = (&self.first_to_expire, self.served.others.prefix());
+        let place = if *first == self.served.certificate { "the certificate in" } else { "a CA in the chain of" };
+        (first.valid.1, format!("{} ({place} {prefix}keyStore)", first.subject))
+    }
+
+    /// [`Served::lines`], and one more if a CA expires before the served certificate.
+    #[doc(hidden)]
+    pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
+        let (mut lines, (end, name)) = (self.served.lines(now), self.first_expiry());
+        if end < self.served.certificate.valid.1 {
+            let verb = if now > end { "EXPIRED on" } else { "expires first, on" };
+            lines.push((now < end - WEEKS_4, format!("TLS: {name} {verb} {}", self.first_to_expire.until)));
+        }
+        lines
     }
 
     /// Certificates in the stores that Java may take, and that are refused here.

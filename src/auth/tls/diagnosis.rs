@@ -70,7 +70,7 @@ fn explain_certificate(error: &CertificateError, trust: &str) -> String {
     use CertificateError::*;
     match error {
         UnknownIssuer => {
-            format!("is from no authority that is trusted here; check {trust}, and that the whole chain is sent")
+            format!("is not signed by a trusted CA; check {trust}, and that the whole chain is sent")
         }
         Expired => "has expired, or its authority's has; renew it".to_owned(),
         NotValidYet => "is not valid yet; check the clocks".to_owned(),
@@ -130,7 +130,7 @@ pub fn explain(error: &Error, (trust, key): Stores) -> String {
         Error::AlertReceived(
             Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
         ) => {
-            format!("it refuses this side's certificate; its trust store must have the authority of {key}")
+            format!("it rejects the certificate in {key}; its trust store needs that certificate's CA")
         }
         Error::AlertReceived(Alert::ProtocolVersion)
         | Error::PeerIncompatible(

@@ -10,6 +10,7 @@
 //!   groups.rs    the choice of the key exchange   chain.rs    from a certificate to an authority
 //!   curves.rs    P-521                            diagnosis.rs  failures and weaknesses, in words
 //!   legacy.rs    old ciphers of stores            purposes.rs  key usage and policies
+//!   expiry.rs    the earliest expiry in a chain   trial.rs    would the next handshake work?
 //! ```
 //!
 //! rustls does the cryptography. It is given bytes and gives bytes, so nothing here has a socket; files come through a
@@ -23,6 +24,7 @@ mod context;
 mod curves;
 mod der;
 mod diagnosis;
+mod expiry;
 mod groups;
 mod issue;
 mod jks;
@@ -34,6 +36,7 @@ mod session;
 mod settings;
 mod store;
 mod suites;
+mod trial;
 mod trust;
 
 #[cfg(test)]

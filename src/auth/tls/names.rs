@@ -66,6 +66,18 @@ impl Facts {
     }
 }
 
+pub(super) fn issuer(certificate: &[u8]) -> Option<String> {
+    Some(java_name(X509Certificate::from_der(certificate).ok()?.1.issuer()))
+}
+
+/// Subject and issuer, for messages. The certificate may be a stranger's, so the length is bounded.
+pub(super) fn label(certificate: &[u8]) -> String {
+    match Facts::of(certificate).zip(issuer(certificate)) {
+        Some((facts, issuer)) => format!("{:.200}, issued by {issuer:.200}", facts.subject),
+        None => "unreadable".to_owned(),
+    }
+}
+
 fn hosts(certificate: &X509Certificate<'_>) -> Vec<String> {
     let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
     let host = |name: &GeneralName<'_>| match name {

@@ -58,6 +58,10 @@ impl Session {
         Ok(Session { stores: ("--trust-store", "--key-store"), ..Session::of(tls.into(), client.named_by) })
     }
 
+    pub(super) fn with_stores(self, stores: diagnosis::Stores) -> Session {
+        Session { stores, ..self }
+    }
+
     fn of(mut tls: Connection, named_by: Option<&'static str>) -> Session {
         // The caller bounds how many bytes are encrypted at a time.
         tls.set_buffer_limit(None);

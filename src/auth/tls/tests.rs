@@ -210,12 +210,12 @@ fn clients_are_known_by_their_certificates() {
             (&both, Some("alone.pem"), Ok(Some("CN=alone"))),
             (&both, Some("revoked.pem"), Ok(Some("CN=revoked,O=Tests"))),
             (&both, Some("expired.pem"), Err("has expired")),
-            (&both, Some("stranger.pem"), Err("from no authority")),
-            (&both, Some("forged.pem"), Err("from no authority")),
+            (&both, Some("stranger.pem"), Err("not signed by a trusted CA")),
+            (&both, Some("forged.pem"), Err("not signed by a trusted CA")),
             (&both, None, Err("shows no certificate")),
             (&want, None, Ok(None)),
             (&want, Some("client.pem"), Ok(Some("CN=client,O=Tests\\, Inc.,C=DE"))),
-            (&want, Some("stranger.pem"), Err("from no authority")),
+            (&want, Some("stranger.pem"), Err("not signed by a trusted CA")),
             (&none, Some("stranger.pem"), Ok(None)),
             (&listed, Some("client.pem"), Ok(Some("CN=client,O=Tests\\, Inc.,C=DE"))),
             (&listed, Some("revoked.pem"), Err("is revoked")),
@@ -328,7 +328,7 @@ fn members_verify_each_other_in_both_directions() {
     );
     let none = Settings { client_auth: ClientAuth::None, ..good.clone() };
     assert_eq!(connect_members(&plain, &none, "elsewhere"), [server(), Ok(None)]);
-    for (name, reason) in [("stranger.pem", "from no authority"), ("expired.pem", "has expired")] {
+    for (name, reason) in [("stranger.pem", "not signed by a trusted CA"), ("expired.pem", "has expired")] {
         assert!(connect_members(&good, &with(name), "localhost")[0].is_err(), "{name}");
         let [_, received] = connect_members(&with(name), &good, "localhost");
         assert!(received.as_ref().unwrap_err().contains(reason), "{received:?}");
@@ -353,5 +353,8 @@ fn members_need_to_know_whom_to_trust() {
         lines[0].1.starts_with("TLS between members shows the certificate of CN=server,O=Tests for localhost"),
         "{lines:?}"
     );
-    assert!(lines[1].1.starts_with("TLS: members must show a certificate that is from or is one of: "), "{lines:?}");
+    assert!(
+        lines[1].1.starts_with("TLS: members must show a certificate that is trusted; the trust store has: "),
+        "{lines:?}"
+    );
 }

@@ -104,10 +104,11 @@ impl Control {
         Ok(own.is_none_or(|line| line.client_socket().is_some_and(|(_, port)| port != tls.port())))
     }
 
-    /// The admin port trusts what the members trust. Its certificates are clients' only if their port trusts the same.
+    /// A certificate at the admin port counts as a client's only if the client port trusts the same.
     pub(crate) fn trusts_as_clients_do(&self) -> bool {
         let (clients, members) = (&self.config.client.secure.tls, &self.config.quorum.secure.tls);
-        clients.trust_store.location == members.trust_store.location && clients.revoked == members.revoked
+        let admin = self.config.http.admin.as_ref().and_then(|port| port.tls.as_ref()).unwrap_or(members);
+        clients.trust_store.location == admin.trust_store.location && clients.revoked == admin.revoked
     }
 
     /// Errors: the caller may learn nothing of the znodes, not even their paths.

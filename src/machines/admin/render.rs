@@ -132,6 +132,7 @@ fn server(word: Word, report: &Report) -> String {
     if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
         writeln!(text, "Trouble: {trouble}").expect("a String takes everything");
     }
+    text.extend(replica.host.certificate_problems.iter().map(|it| format!("Certificate problem: {it}\n")));
     text
 }
 

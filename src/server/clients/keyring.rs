@@ -5,6 +5,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io, thread};
@@ -18,6 +19,10 @@ pub struct Keyring {
     context: Mutex<Arc<Context>>,
     /// The files as they were before they were read.
     known: Vec<FileStamp>,
+    /// The files cannot be loaded, so the context is older than they are.
+    is_stale: AtomicBool,
+    /// Since the last trial handshakes, the context has changed or a handshake has failed.
+    needs_trial: AtomicBool,
 }
 
 /// Inode, length and ctime, which change with a file; `None` while the file is missing.
@@ -27,7 +32,8 @@ impl Keyring {
     /// Opens the stores. Errors: which setting or file is wrong, and what to do.
     pub fn open(settings: &Settings) -> Result<Keyring, String> {
         let known = stamps(&Context::files(settings));
-        Ok(Keyring { context: Mutex::new(Arc::new(open(settings)?)), known })
+        let context = Mutex::new(Arc::new(open(settings)?));
+        Ok(Keyring { context, known, is_stale: false.into(), needs_trial: true.into() })
     }
 
     /// The TLS context for a handshake that begins now.
@@ -35,9 +41,21 @@ impl Keyring {
         self.context.lock().expect("no holder panics").clone()
     }
 
-    /// The last second of the certificate that this server shows, since 1970.
+    /// The earliest expiry in this server's certificate chain, in seconds since 1970.
     pub fn expires(&self) -> i64 {
-        self.context().served.certificate.valid.1
+        self.context().first_expiry().0
+    }
+
+    pub(crate) fn is_stale(&self) -> bool {
+        self.is_stale.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn request_trial(&self) {
+        self.needs_trial.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn take_trial_request(&self) -> bool {
+        self.needs_trial.swap(false, Ordering::Acquire)
     }
 
     /// Follows the files for as long as somebody else holds the keyring. Errors: the thread cannot be made.
@@ -60,13 +78,16 @@ impl Keyring {
                     known = now;
                     continue;
                 }
-                match open(&settings) {
+                let opened = open(&settings);
+                keyring.is_stale.store(opened.is_err(), Ordering::Relaxed);
+                match opened {
                     Ok(context) => *keyring.context.lock().expect("no holder panics") = Arc::new(context),
                     Err(why) => tracing::error!(
                         code = "RK1202",
                         "the new certificates cannot be used, the old ones stay: {why}"
                     ),
                 }
+                keyring.request_trial();
             }
         })?;
         Ok(())
@@ -76,7 +97,7 @@ impl Keyring {
 /// Opens the stores, and logs the certificate that clients will see.
 fn open(settings: &Settings) -> Result<Context, String> {
     let context = Context::open(settings, &|path: &Path| fs::read(path))?;
-    for (is_well, line) in context.served.lines(clock::now().wall.0 / 1000) {
+    for (is_well, line) in context.lines(clock::now().wall.0 / 1000) {
         match is_well {
             true => tracing::info!("{line}"),
             false => tracing::warn!(code = "RK1203", "{line}"),

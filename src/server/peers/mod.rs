@@ -9,7 +9,7 @@
 //! ```
 //!
 //! `link.rs` has a link's output queue and `transport.rs` its TLS records. `routes.rs` chooses the source address of a
-//! dial, and `oracle.rs` reads the oracle of two voters.
+//! dial, and `oracle.rs` reads the oracle of two voters. `trial.rs` tests whether a new handshake would work.
 //!
 //! Links share the clients' poller, which is edge triggered. A turn reads one chunk from every ready link, and sends
 //! each link's output with one call, so no member holds up another. News is never reported from within an effect: an
@@ -31,6 +31,7 @@ mod tests;
 mod tls;
 mod traffic;
 mod transport;
+pub mod trial;
 mod unauthenticated;
 
 use std::collections::BTreeMap;

@@ -94,7 +94,11 @@ impl TlsHandshaker {
                 let HandshakeJob { link, at, port, .. } = job;
                 let (settings, sender) = (settings.clone(), results.clone());
                 let begun = thread::Builder::new().name("peer-greeting".to_owned()).spawn(move || {
-                    sender.send([HandshakeDone { link, at, port, result: handshake(job, &settings) }]);
+                    let result = handshake(job, &settings);
+                    if result.is_err() {
+                        settings.keyring.request_trial();
+                    }
+                    sender.send([HandshakeDone { link, at, port, result }]);
                 });
                 if let Err(error) = begun {
                     results.send([HandshakeDone { link, at, port, result: Err(format!("no thread for it: {error}")) }]);
@@ -180,9 +184,9 @@ fn speaks_tls(first: u8, plain: Plaintext) -> Result<bool, String> {
 }
 
 /// A socket with one deadline for all its reads and writes.
-struct DeadlineStream<'a> {
-    stream: &'a TcpStream,
-    until: Instant,
+pub(super) struct DeadlineStream<'a> {
+    pub stream: &'a TcpStream,
+    pub until: Instant,
 }
 
 impl DeadlineStream<'_> {
@@ -233,7 +237,7 @@ fn exchange_records(session: &mut Session, mut socket: impl Read + Write) -> Res
 }
 
 /// Reads one record and no more: the bytes behind the handshake belong to the link.
-fn next_record(socket: &mut impl Read) -> Result<Vec<u8>, String> {
+pub(super) fn next_record(socket: &mut impl Read) -> Result<Vec<u8>, String> {
     const HEAD_BYTES: usize = 5;
     let mut record = vec![0; HEAD_BYTES];
     socket.read_exact(&mut record).map_err(explain)?;

@@ -23,6 +23,7 @@ use ringkeeper_sys::{clock, random};
 use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
 
 use super::affinity::Background;
+use super::certificates::Certificates;
 use super::directories::DirectoryState;
 use super::ensemble::{ensemble_settings, peer_setup};
 use super::host::{Gauge, Host, user_name};
@@ -92,7 +93,8 @@ fn boot_and_serve(
         peers: peer_setup(config, members_keys.clone()),
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
-    let host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
+    let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
+    host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let extras = Extras {
         packs_journal: config.journal.pack_journal,
@@ -109,6 +111,11 @@ fn boot_and_serve(
             // Not before the server has taken the signals, which the thread would get otherwise.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
             http::start(config, auth_rules(&config.auth), &machines, &effective)?;
+            if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
+                && let Err(error) = first.certificates.start_trials(keyring, machines.clone())
+            {
+                tracing::warn!(code = "RK1302", %error, "no thread for it: members' certificates are not checked in advance");
+            }
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
             {

@@ -17,6 +17,7 @@ use ringkeeper_config::{Config, LIVE_KEYS, Machine};
 use ringkeeper_state::mail::HostFacts;
 use rustix::process::{Resource, getrlimit, getuid};
 
+use super::certificates::Certificates;
 use super::ensemble::ensemble_settings;
 use crate::clients::accept::TlsMode;
 use crate::disk::files::DataDirs;
@@ -76,6 +77,7 @@ pub struct Host {
     snapshots: PathBuf,
     journal: PathBuf,
     gauges: Vec<Gauge>,
+    pub(super) certificates: Certificates,
 }
 
 impl Host {
@@ -88,7 +90,8 @@ impl Host {
             configuration.extend(ensemble.conf_lines());
             membership = Some(ensemble.view.to_text());
         }
-        Host { environment: environment(), configuration, membership, snapshots, journal, gauges }
+        let certificates = Certificates::default();
+        Host { environment: environment(), configuration, membership, snapshots, journal, gauges, certificates }
     }
 
     /// Sets the port that the kernel has chosen, if the configured one is 0.
@@ -113,7 +116,7 @@ impl Host {
         };
         let mut environment = owned(&self.environment);
         environment.extend(memory().map(|(key, bytes)| (key.to_owned(), in_megabytes(bytes))));
-        HostFacts {
+        self.certificates.add_to(HostFacts {
             environment,
             configuration: owned(&self.configuration),
             membership: self.membership.clone(),
@@ -125,7 +128,8 @@ impl Host {
             max_file_descriptor_count: max_descriptors(),
             gauges: self.gauges.iter().map(|gauge| gauge()).collect(),
             version: VERSION.to_owned(),
-        }
+            ..HostFacts::default()
+        })
     }
 
     /// A function that updates `board` if the facts are old, for a thread that looks at the disks anyway.
@@ -341,6 +345,7 @@ mod tests {
             snapshots: "/nowhere".into(),
             journal: "/nowhere".into(),
             gauges: vec![Arc::new(|| ("seven", 7))],
+            certificates: Certificates::default(),
         };
         board.post(host.facts());
         let facts = board.take().unwrap();

@@ -9,6 +9,7 @@
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
 //! | `session_secret.rs` | the secret behind a standalone server's session passwords |
 //! | `affinity.rs` | the CPUs of the threads that are no executors |
+//! | `certificates.rs` | trial handshakes with the other members, and the earliest expiry |
 //! | `http.rs` | the ports of the control thread |
 //! | `history.rs` | the thread that looks after the history |
 //! | `host.rs` | facts about the host, for `envi`, `conf` and `dirs` |
@@ -17,6 +18,7 @@
 //! Does not know: how zoo.cfg is parsed, or what happens within a turn.
 
 mod affinity;
+mod certificates;
 pub mod configure;
 pub mod descriptors;
 pub mod directories;

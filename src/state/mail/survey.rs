@@ -189,6 +189,10 @@ pub struct HostFacts {
     pub gauges: Vec<(&'static str, i64)>,
     /// `3.9.5-ringkeeper-<our version>-<commit>, built on <date>`: the leading number is ZooKeeper's.
     pub version: String,
+    /// What would fail at the next handshake between members, or at the next start. One line each.
+    pub certificate_problems: Vec<String>,
+    /// With TLS: the subject of the certificate that expires first, and its store.
+    pub first_expiring_certificate: Option<String>,
 }
 
 impl HostFacts {
@@ -264,6 +268,10 @@ pub struct MemberReport {
     pub trouble: Option<&'static str>,
     /// The last zxid on a follower's disk, if it has applied later ones.
     pub disk_lags_at: Option<Zxid>,
+    /// Why this member is in no quorum, in the words of its log.
+    pub no_quorum_reason: Option<String>,
+    /// During an election: the voters that answer, but have no data to vote with.
+    pub voters_without_data: Vec<ServerId>,
 }
 
 /// An election, as one member saw it.

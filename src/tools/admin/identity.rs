@@ -76,6 +76,9 @@ pub struct Identity {
     pub jute_maxbuffer: Option<u64>,
     /// Why clients should not go there.
     pub unready: Option<String>,
+    pub no_quorum_reason: Option<String>,
+    pub voters_without_data: Vec<ServerId>,
+    pub certificate_problems: Vec<String>,
     pub ensemble: Provenance,
     /// In seconds, by the names of their metrics. -1: there is none.
     pub ages: BTreeMap<String, i64>,
@@ -98,6 +101,7 @@ impl Identity {
 
     fn of(told: &Value, is_tls: bool) -> Identity {
         let (id, list) = (server_id(&told["id"]), told["list"].as_str().and_then(|it| View::parse(it).ok()));
+        let items = |name: &str| told[name].as_array().into_iter().flatten();
         let admin_ports = told["admin_ports"].as_object().into_iter().flatten();
         let admin_port = |(id, at): (&String, &Value)| {
             Some((ServerId(id.parse().ok()?), parse_address(at.as_str()?, http::ADMIN_PORT).ok()?))
@@ -115,6 +119,9 @@ impl Identity {
             version: text(&told["version"]),
             zxid: text(&told["zxid"]),
             jute_maxbuffer: told["jute_maxbuffer"].as_u64(),
+            no_quorum_reason: text(&told["no_quorum_reason"]),
+            voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
+            certificate_problems: items("certificate_problems").filter_map(text).collect(),
             unready: text(&told["reason"]).filter(|_| told["ready"] == false),
         }
     }

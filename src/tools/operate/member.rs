@@ -18,11 +18,11 @@ pub struct MemberArgs {
     #[command(subcommand)]
     verb: Verb,
 
-    /// How long a change may take.
-    #[arg(long, global = true, default_value_t = 300, value_name = "SECONDS")]
+    /// How long to wait for the change to complete, like 90s or 10m.
+    #[arg(long, global = true, default_value = "5m", value_parser = ringkeeper_client::time_flags::seconds::<u32>, value_name = "TIME")]
     timeout: u32,
 
-    /// Let the new line open a port without TLS, in an ensemble whose lines have none.
+    /// Allow a plaintext client port in the new server line, although no other line has one.
     #[arg(long, global = true)]
     open_port: bool,
 
@@ -32,34 +32,34 @@ pub struct MemberArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum Verb {
-    /// Show the members, and which of them are in step with the leader.
+    /// List the members, and whether each is in sync with the leader.
     List {
         /// Print JSON.
         #[arg(long)]
         json: bool,
-        /// End with 1 unless all members are in step.
+        /// Exit with code 1 unless all members are in sync.
         #[arg(long)]
         strict: bool,
     },
-    /// Wait until a new server runs and has caught up, then give it its role.
+    /// Add a new server once it is running and has caught up.
     Add {
         /// For example 'server.4=zk4:2888:3888;2181', or 'server.4=zk4:2888:3888:observer;2181'. With TLS alone: 'server.4=zk4:2888:3888'.
         #[arg(value_parser = parse_line)]
         line: Member,
     },
-    /// Take a member out, if the others are a quorum without it.
+    /// Remove a member, if the remaining members form a quorum.
     Remove {
-        /// The N of its line server.N.
+        /// The member's id: the N in server.N.
         id: i64,
-        /// Leave it to the leader to count the quorum; for members whose client ports cannot be reached from here.
+        /// Leave the quorum check to the leader; use this if the members' client ports are unreachable from here.
         #[arg(long)]
         force: bool,
     },
-    /// Wait until a new server has caught up, then put it in the place of a member in one step.
+    /// Replace a member with a new server in one step, once that server has caught up.
     Replace {
-        /// The member that goes.
+        /// The id of the member to remove.
         id: i64,
-        /// The one that comes, as for `add`.
+        /// The server.N line of the new member, as for `add`.
         #[arg(value_parser = parse_line)]
         line: Member,
     },
@@ -71,12 +71,12 @@ pub struct OkToStopArgs {
     #[arg(value_name = "ID")]
     ids: Vec<i64>,
 
-    /// Wait until the answer is yes.
+    /// Wait until it is safe to stop. Takes no value: --timeout sets the limit.
     #[arg(long)]
     wait: bool,
 
-    /// How long to wait.
-    #[arg(long, default_value_t = 300, requires = "wait", value_name = "SECONDS")]
+    /// With --wait: how long to wait, like 60s or 10m.
+    #[arg(long, default_value = "5m", requires = "wait", value_parser = ringkeeper_client::time_flags::seconds::<u32>, value_name = "TIME")]
     timeout: u32,
 
     #[command(flatten)]
@@ -303,9 +303,13 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
                 let named = args.ids.iter().copied().map(ServerId);
                 let ids: Vec<_> = named.chain(ensemble.first(&roll.view).filter(|_| args.ids.is_empty())).collect();
                 if let Some(id) = ids.iter().find(|id| !args.ids.is_empty() && !roll.view.members.contains_key(id)) {
-                    return Err(cannot_ask(format!("server {id} is not a member")));
+                    let hint = format!("; --wait takes no value: to limit the wait, use --wait --timeout {id}s");
+                    return Err(cannot_ask(format!(
+                        "server {id} is not a member{}",
+                        if args.wait { &hint } else { "" }
+                    )));
                 }
-                match roll.has_quorum(&roll.view, &ids) {
+                match roll.may_stop(&ids, ensemble.certificate_problem().as_deref()) {
                     _ if ids.is_empty() => "the first server in --server does not say who it is; give its ID".into(),
                     Err(why) => format!("without server {}, {why}", listed(&ids)),
                     Ok(()) => {

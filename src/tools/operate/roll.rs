@@ -2,14 +2,16 @@
 //!
 //! This needs only a session and the word `srvr`, which no server can switch off. So members may be Apache's.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use ringkeeper_client::roll::{Answer, Roll, at_once, client_address};
+use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
+
+use crate::shell::text::sanitize;
 
 /// How long a member has to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -26,6 +28,8 @@ pub struct EnsembleClient {
     pub addresses: BTreeMap<ServerId, PeerAddress>,
     /// The version that each member last reported.
     versions: Mutex<BTreeMap<ServerId, String>>,
+    /// What the members reported in the last call.
+    certificate_problems: Mutex<BTreeSet<String>>,
     session: Option<Client>,
 }
 
@@ -36,6 +40,7 @@ impl EnsembleClient {
             ids: BTreeMap::new(),
             addresses: BTreeMap::new(),
             versions: Mutex::default(),
+            certificate_problems: Mutex::default(),
             session: None,
         }
     }
@@ -93,6 +98,7 @@ impl EnsembleClient {
         let joiner = joiner.filter(|joiner| !view.members.contains_key(&joiner.id));
         let members: Vec<&Member> = view.members.values().chain(joiner).collect();
         self.find(&members);
+        self.certificate_problems = Mutex::default();
         let everybody: Vec<ServerId> = members.iter().map(|member| member.id).collect();
         let mut roll = Roll::call(view, &everybody, |id| self.srvr(id));
         if let Some(joiner) =
@@ -136,7 +142,14 @@ impl EnsembleClient {
         {
             self.versions.lock().expect("no holder panics").insert(id, version.to_owned());
         }
+        let problems = certificate_problems(response.as_deref().unwrap_or_default());
+        self.certificate_problems.lock().expect("no holder panics").extend(problems.map(str::to_owned));
         Answer::of(address, response)
+    }
+
+    /// One of the problems that the last call has found.
+    pub fn certificate_problem(&self) -> Option<String> {
+        self.certificate_problems.lock().expect("no holder panics").first().map(|it| sanitize(it, ""))
     }
 }
 

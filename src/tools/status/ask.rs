@@ -26,7 +26,7 @@ fn in_time<T: Send + 'static>(
     std::thread::Builder::new()
         .spawn(move || drop(sender.send(ask(&own, &own.servers[0]))))
         .map_err(|error| Error::Protocol(format!("no thread to ask {server}: {error}")))?;
-    let late = |_| Err(Error::Unreachable(format!("{server} does not answer: it is silent")));
+    let late = |_| Err(Error::Unreachable(format!("{server} does not answer: timed out")));
     receiver.recv_timeout(options.connect_timeout + GRACE).unwrap_or_else(late)
 }
 

@@ -44,7 +44,7 @@ impl Ages<'_> {
         let backup = self
             .backup
             .map_or("No backup is known".to_owned(), |it| format!("The newest backup is {} old", length(it)));
-        let doubt = if self.is_of_all { "" } else { ", as far as the admin ports that answer tell" };
+        let doubt = if self.is_of_all { "" } else { " (not all admin ports answered)" };
         format!("This is {}. The history {history}. {backup}{doubt}.", self.ensemble)
     }
 

@@ -86,7 +86,8 @@ fn readme(now: WallMs) -> String {
         "Made by `ringkeeper status --bundle` of ringkeeper {} at {}.\n\n\
          status.txt has the verdict, and missing.txt all that could not be collected.\n\
          There are no values of znodes, no ACLs, passwords or keys, and no logs.\n\
-         There are names of hosts and folders, top-level znodes, and the paths, sessions and clients of slow requests.\n",
+         The files name hosts, directories, certificates, top-level znodes, znodes near a protocol limit,\n\
+         and the paths, sessions and clients of slow requests.\n",
         env!("CARGO_PKG_VERSION"),
         utc(now)
     )

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use ringkeeper_client::roll::{Answer, Roll, at_once, client_address};
+use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
 use ringkeeper_client::{Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
@@ -109,7 +109,9 @@ pub fn observe(options: &Options, named: &[AdminAddress]) -> Observed {
     let (mut addresses, mut seen) = (options.servers.clone(), BTreeSet::new());
     addresses.retain(|it| seen.insert(it.clone()));
     let admins = addresses.iter().map(|it| start.admin_on(&it.host)).chain(named.iter().cloned());
-    let admins = Vec::from_iter(BTreeSet::from_iter(admins));
+    let guessed: Vec<_> =
+        at_once(if named.is_empty() { &addresses } else { &[] }, |it| crate::admin::guess(options, it));
+    let admins = Vec::from_iter(BTreeSet::from_iter(admins.chain(guessed)));
     (start.given, start.admins) = both(
         || at_once(&addresses, |it| Given::ask(options, it)),
         || at_once(&admins, |it| (it.clone(), Identity::ask(options, it))),
@@ -288,6 +290,15 @@ fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>) {
         (server.address, server.srvr, server.is_unknown) = (address.clone(), srvr.clone(), false);
     }
     strangers.clear();
+}
+
+impl Observed {
+    /// A member without a leader reports them only at its admin port.
+    pub fn certificate_problems(&self) -> BTreeSet<&str> {
+        let at_admin_ports = self.servers.iter().filter_map(Server::identity).flat_map(|it| &it.certificate_problems);
+        let at_client_ports = self.servers.iter().flat_map(|it| certificate_problems(&it.srvr.text));
+        at_client_ports.chain(at_admin_ports.map(String::as_str)).collect()
+    }
 }
 
 impl Server {

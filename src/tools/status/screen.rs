@@ -33,7 +33,8 @@ struct Row<'a> {
 }
 
 impl Row<'_> {
-    fn of<'a>(server: &'a Server, roll: Option<&Roll>) -> Row<'a> {
+    fn of<'a>(server: &'a Server, observed: &Observed) -> Row<'a> {
+        let (roll, certificate_problem) = (observed.roll.as_ref(), observed.certificate_problems().pop_first());
         let (member, number) = (server.id.zip(roll), |name| server.srvr.field(name)?.parse().ok());
         let (product, version) = server.version().map(release).unzip();
         Row {
@@ -43,7 +44,7 @@ impl Row<'_> {
             admin: server.admin.as_ref().ok().map(|it| it.address.to_string()),
             state: server.state(),
             in_step: member.map(|(id, roll)| roll.is_in_step(id)),
-            may_stop: member.map(|(id, roll)| roll.has_quorum(&roll.view, &[id]).is_ok()),
+            may_stop: member.map(|(id, roll)| roll.may_stop(&[id], certificate_problem).is_ok()),
             zxid: server.srvr.field("Zxid").or_else(|| server.identity()?.zxid.as_deref()),
             behind: member.and_then(|(id, roll)| behind(roll, id)),
             znodes: number("Node count"),
@@ -80,7 +81,7 @@ fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
 }
 
 fn rows(observed: &Observed) -> Vec<Row<'_>> {
-    observed.servers.iter().chain(&observed.strangers).map(|it| Row::of(it, observed.roll.as_ref())).collect()
+    observed.servers.iter().chain(&observed.strangers).map(|it| Row::of(it, observed)).collect()
 }
 
 pub fn json(observed: &Observed, verdict: &Verdict) -> Value {
@@ -129,7 +130,9 @@ pub fn text(observed: &Observed, verdict: &Verdict, has_colour: bool) -> String 
 }
 
 /// A finding that begins with one of these verbs goes on from the names of its servers.
-const VERBS: [(&str, &str); 4] = [
+const VERBS: [(&str, &str); 6] = [
+    ("has ", "have "),
+    ("reports", "report"),
     ("is ", "are "),
     ("was ", "were "),
     ("looks for a leader or catches ", "look for a leader or catch "),

@@ -36,7 +36,7 @@ pub enum Level {
     /// The ensemble is not good.
     Problem,
     Warning,
-    /// About what could not be seen from here.
+    /// Background, or what could not be seen from here.
     Note,
 }
 
@@ -71,7 +71,7 @@ impl Findings {
     }
 }
 
-const RECOVER: &str = "If they are gone for good: `ringkeeper help recover`";
+const RECOVER: &str = "If that is impossible: `ringkeeper help recover`";
 
 pub fn judge(observed: &Observed) -> Verdict {
     let mut found = Findings::default();
@@ -82,6 +82,8 @@ pub fn judge(observed: &Observed) -> Verdict {
         None => without_list(observed, &mut found),
     };
     if worst != Some(Condition::NobodyAnswers) {
+        of_certificates(observed, &mut found);
+        of_elections(observed, &mut found);
         of_sessions(observed, &mut found);
         of_limits(observed, &mut found);
         of_health(observed, &mut found);
@@ -99,11 +101,10 @@ type Headline = (Option<Condition>, String);
 fn nobody(observed: &Observed, found: &mut Findings) -> Headline {
     for server in observed.servers.iter().chain(&observed.strangers) {
         if let Answer::Silent(why) = &server.srvr.answer {
-            found.add(Level::Problem, Some(server), format!("is silent ({why})"), "");
+            found.add(Level::Problem, Some(server), format!("is unreachable: {why}"), "");
         }
     }
-    let next = "Check --server, or the profile, and name more members in it. Check the network from here, and that the \
-                servers run.";
+    let next = "Check --server or the profile, the network from this host, and that the servers are running.";
     found.add(Level::Problem, None, "no client port has answered", next);
     (Some(Condition::NobodyAnswers), "the state of the ensemble is not known".to_owned())
 }
@@ -111,16 +112,14 @@ fn nobody(observed: &Observed, found: &mut Findings) -> Headline {
 fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headline {
     let has_quorum = has_quorum(observed, roll);
     if !has_quorum {
-        found.add(Level::Problem, None, "clients can neither write nor open sessions", way_to_quorum(observed, roll));
+        found.add(Level::Problem, None, "clients cannot read, write or open sessions", way_to_quorum(observed, roll));
     }
     for server in observed.servers.iter().filter(|it| it.id.is_some_and(|id| !roll.is_in_step(id))) {
         of_member(server, Some(roll), has_quorum, found);
     }
     for server in &observed.strangers {
         let (level, what) = match server.srvr.serves() {
-            true => {
-                (Level::Problem, format!("serves as {}, but is not known as a member of this list", server.state()))
-            }
+            true => (Level::Problem, format!("serves as {}, but is not a member of this ensemble", server.state())),
             false => (Level::Note, format!("is {}, and cannot be matched with a member", server.state())),
         };
         found.add(level, Some(server), what, "Check --server, and the list of members in that server's zoo.cfg.");
@@ -129,7 +128,7 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
         found.add(
             Level::Note,
             None,
-            "this list is from a member's start, and a reconfig may have changed it since",
+            "the list of members dates from a server's start; a reconfig may have changed it",
             "",
         );
     }
@@ -171,18 +170,64 @@ fn way_to_quorum(observed: &Observed, roll: &Roll) -> String {
         let is_well = |it: &Server| !matches!(it.srvr.answer, Answer::Silent(_));
         observed.servers.iter().any(|it| it.id == Some(id) && is_well(it))
     };
-    if roll.view.has_quorum_of(is_up) {
-        return "Enough voters answer, so an election may be under way: ask again. If this stays, check that they reach \
-                each other's quorum and election ports, and read their logs."
-            .to_owned();
-    }
     let (all, missing) = (roll.view.voters().count(), Vec::from_iter(roll.view.voters().filter(|id| !is_up(*id))));
+    let empty = voters_without_data(observed);
+    let can_vote = |id| is_up(id) && !empty.contains(&id);
+    if roll.view.has_quorum_of(is_up) && !observed.certificate_problems().is_empty() {
+        return "Correct the certificate problems below.".to_owned();
+    }
+    if roll.view.has_quorum_of(can_vote) {
+        let next = match observed.servers.iter().any(|it| it.admin.is_ok()) {
+            true => "check the network between their quorum and election ports, and read their logs",
+            false => "give --admin to see the members' own reasons, such as an empty disk or a rejected certificate",
+        };
+        return format!("Enough voters answer, so an election may be under way. If this persists, {next}.");
+    }
+    if missing.is_empty() {
+        return "Too few voters have data. Mount the right disks. If the data is lost: `ringkeeper help recover`"
+            .into();
+    }
+    if !empty.is_empty() && !roll.view.voters().any(can_vote) {
+        return format!("Start server {}. A new ensemble needs all voters for its first election.", listed(missing));
+    }
     match roll.view.is_hierarchical() {
         true => format!("Bring back server {}. {RECOVER}", listed(missing)),
         false => {
-            let needed = (all / 2 + 1).saturating_sub(all - missing.len());
+            let needed = (all / 2 + 1).saturating_sub(roll.view.voters().filter(|id| can_vote(*id)).count());
+            if needed >= missing.len() {
+                return format!("Bring back server {}. {RECOVER}", listed(missing));
+            }
             format!("Bring back at least {needed} of the servers {}. {RECOVER}", listed(missing))
         }
+    }
+}
+
+fn voters_without_data(observed: &Observed) -> BTreeSet<ServerId> {
+    observed.servers.iter().filter_map(Server::identity).flat_map(|it| it.voters_without_data.clone()).collect()
+}
+
+/// What members without a leader know about the cause.
+fn of_elections(observed: &Observed, found: &mut Findings) {
+    let empty = voters_without_data(observed);
+    for server in observed.servers.iter().filter(|it| !it.srvr.serves()) {
+        if server.id.is_some_and(|id| empty.contains(&id)) {
+            let next = "A member votes again after a leader has sent it the data. More: `ringkeeper help replace-disk`";
+            found.add(Level::Problem, Some(server), "has no data (an empty or damaged disk) and cannot vote", next);
+        }
+        if let Some(why) = server.identity().and_then(|it| it.no_quorum_reason.as_ref()) {
+            found.add(Level::Note, Some(server), format!("reports: {why}"), "");
+        }
+    }
+}
+
+fn of_certificates(observed: &Observed, found: &mut Findings) {
+    let mut problems = Vec::from_iter(observed.certificate_problems());
+    // Both ends report a rejection. The text before the cause is the same, and the rejecting end knows the cause.
+    problems.reverse();
+    problems.dedup_by_key(|it| it.split("): ").next());
+    let next = "Restart no member until the key store or trust store is corrected. More: `ringkeeper help tls`";
+    while let Some(problem) = problems.pop() {
+        found.add(Level::Problem, None, problem, if problems.is_empty() { next } else { "" });
     }
 }
 
@@ -191,22 +236,26 @@ fn of_member(server: &Server, roll: Option<&Roll>, has_quorum: bool, found: &mut
     let (what, next) = match &server.srvr.answer {
         Answer::Silent(_) if server.is_unknown => (
             format!(
-                "was not asked: the client port is not known, and no admin port tells it ({})",
-                server.admin.as_ref().err().map_or("it has none of this kind", String::as_str)
+                "was not asked: the client port is unknown ({})",
+                server
+                    .admin
+                    .as_ref()
+                    .err()
+                    .map_or("the admin port reports no matching plain or TLS port", String::as_str)
             ),
             "Name the client ports of all members in --server.",
         ),
         Answer::Silent(why) if server.srvr.text.is_empty() => (
-            format!("is silent ({why})"),
-            "Start it, or look at its host and its log if it runs. More: `ringkeeper help RingkeeperMemberDown`",
+            format!("is unreachable: {why}"),
+            "Start the server. If it is running, check its host and its log. More: `ringkeeper help RingkeeperMemberDown`",
         ),
         Answer::Silent(trouble) => {
-            (format!("is in trouble: {trouble}"), "Read its log: the warnings there have codes.")
+            (format!("is unhealthy: {trouble}"), "Read its log; `ringkeeper explain CODE` explains each warning.")
         }
         Answer::NotServing if !has_quorum => return,
         Answer::NotServing => (
             "looks for a leader or catches up".to_owned(),
-            "After a start, wait. Else read its log, and check that it reaches the others' quorum and election ports.",
+            "This is normal after a start. Otherwise read its log, and check the network to the other members.",
         ),
         // Without a leader to compare with, nothing is known against it.
         Answer::Serving { .. } => match server.id.zip(roll.filter(|it| it.leader().is_some())) {
@@ -234,10 +283,10 @@ fn without_list(observed: &Observed, found: &mut Findings) -> Headline {
     }
     observed.servers.iter().for_each(|it| of_member(it, None, has_quorum, found));
     if standalone > 0 && answering > 1 {
-        let what = "a standalone server is among these, so they do not share their data";
+        let what = "one of these servers is standalone, so they do not share their data";
         found.add(Level::Problem, None, what, "Check --server, and the lines server.N in each zoo.cfg.");
     } else if standalone > 0 {
-        return (None, "a standalone server, which has no other to take over".to_owned());
+        return (None, "a standalone server, without redundancy".to_owned());
     } else {
         let (level, next) = match has_quorum {
             true => (Level::Problem, "Give a login that the servers accept, or the admin port of a member in --admin."),
@@ -279,7 +328,7 @@ fn of_limits(observed: &Observed, found: &mut Findings) {
     if servers.len() > 1 {
         let each = Vec::from_iter(servers.iter().map(|(limit, names)| format!("{limit} on server {}", listed(names))));
         let next =
-            "Give all members the same. Until then a long write depends on its client's member and on the leader.";
+            "Set the same value on all members. Until then, a large write can succeed on one and fail on another.";
         found.add(Level::Warning, None, format!("jute.maxbuffer differs: {}", each.join("; ")), next);
     }
 }
@@ -312,7 +361,7 @@ fn of_console(server: &Server, health: &serde_json::Value, found: &mut Findings)
         let level = if text("level") == "bad" { Level::Problem } else { Level::Warning };
         match text("title") {
             _ if text("level") == "good" => {}
-            "Readiness" | "Quorum" | "Members" => {}
+            "Readiness" | "Quorum" | "Members" | "Certificate trust" => {}
             // Such a warning may quote a line of zoo.cfg, and this text goes into bundles.
             "Configuration" => {
                 let finding = found.0.iter().find(|it| it.what == CONFIGURATION);
@@ -321,7 +370,7 @@ fn of_console(server: &Server, health: &serde_json::Value, found: &mut Findings)
                         level,
                         Some(server),
                         CONFIGURATION,
-                        "Run `ringkeeper check-config` on the zoo.cfg there.",
+                        "Run `ringkeeper check-config` on the zoo.cfg of that server.",
                     );
                 }
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ringkeeper_state::mail::{
     HostFacts, LeadingReport, LearnerState, MemberReport, ObserverLink, ReplicaReport, Service, Sizes, SurveyKind,
 };
-use ringkeeper_wire::base::{Epoch, Now};
+use ringkeeper_wire::base::{Epoch, Now, ServerId};
 use ringkeeper_wire::codec::vote::PeerState;
 use ringkeeper_zab::{Leader, LearnerReport};
 
@@ -72,7 +72,16 @@ impl Member {
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
         let follows = matches!(self.role, Role::Following(_)) && !self.settings.observer;
         let disk_lags = follows && core.journal.last_durable() < core.last_committed.min(core.last_proposed);
+        let lacks_data = |id: &ServerId| {
+            matches!(self.role, Role::Looking)
+                && self.voting.election().is_without_history(*id)
+                && self.voting.mesh().absence(*id, now.mono).is_none()
+        };
+        let no_quorum_reason =
+            self.diagnostics.why_no_quorum(&self.role, &self.voting, &self.stalls, &self.settings, now.mono);
         MemberReport {
+            no_quorum_reason,
+            voters_without_data: self.settings.view.voters().filter(lacks_data).collect(),
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,

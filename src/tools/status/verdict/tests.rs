@@ -46,13 +46,13 @@ fn each_state_has_its_condition_and_its_next_step() {
         ("leader follower silent", Degraded, "Do not stop server 1,2."),
         ("leader follower looking", Degraded, "server 3 looks for a leader or catches up"),
         ("leader follower-7 follower-9", Degraded, "server 2 is 7 transactions behind"),
-        ("leader follower follower!", Degraded, "server 3 is in trouble: disk"),
+        ("leader follower follower!", Degraded, "server 3 is unhealthy: disk"),
         ("follower unknown unknown", Degraded, "servers 2,3 were not asked"),
         ("looking unknown unknown", NoQuorum, "at least 1 of the servers 2,3"),
         ("looking silent silent silent silent", NoQuorum, "at least 2 of the servers 2,3,4,5"),
         ("looking looking silent", NoQuorum, "an election may be under way"),
         ("leader silent silent observer", NoQuorum, "1 of 3 voters answer"),
-        ("follower follower silent", NoQuorum, "server 3 is silent"),
+        ("follower follower silent", NoQuorum, "server 3 is unreachable"),
         ("silent silent silent", NobodyAnswers, "Check --server"),
     ] {
         let observed = ensemble(states);
@@ -60,6 +60,14 @@ fn each_state_has_its_condition_and_its_next_step() {
         let text = screen::text(&observed, &verdict, false);
         assert!(verdict.condition == condition && text.contains(words), "{states}:\n{text}");
     }
+}
+
+#[test]
+fn with_a_certificate_problem_only_a_member_that_does_not_serve_may_stop() {
+    let mut observed = ensemble("leader follower follower follower looking");
+    observed.servers[0].srvr.text += "Certificate problem: server 1 rejects the certificate of server 5\n";
+    let told = screen::json(&observed, &judge(&observed));
+    assert_eq!([0, 1, 4].map(|at| told["members"][at]["may_stop"] == true), [false, false, true]);
 }
 
 #[test]

@@ -121,8 +121,8 @@ impl Diagnostics {
         }
     }
 
-    /// `None`: it is too early to say, or this server catches up.
-    fn why_no_quorum(
+    /// `None`: there is a quorum, it is too early to say, or this server catches up.
+    pub fn why_no_quorum(
         &self,
         role: &Role,
         voting: &Voting,
@@ -130,6 +130,9 @@ impl Diagnostics {
         settings: &EnsembleSettings,
         now: Instant,
     ) -> Option<String> {
+        if role.is_in_epoch() {
+            return None;
+        }
         let view = &settings.view;
         let before = Some(&self.last_end).filter(|it| !it.is_empty());
         let before = before.map(|why| format!("; the last role has ended because {why}")).unwrap_or_default();
@@ -170,7 +173,7 @@ fn describe_voters(voting: &Voting, view: &View, now: Instant) -> String {
         let absence = voting.mesh().absence(member.id, now);
         answering += usize::from(absence.is_none());
         let has_no_vote = voting.election().is_without_history(member.id);
-        if let Some(why) = absence.or(has_no_vote.then_some("it has no history to vote with")) {
+        if let Some(why) = absence.or(has_no_vote.then_some("it has no data to vote with")) {
             notes += &format!("; server {} ({}): {why}", member.id, listed(&member.election_addresses()));
         }
     }

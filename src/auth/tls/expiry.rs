@@ -1,0 +1,20 @@
+//! Which certificate of a chain expires first.
+
+use rustls::pki_types::CertificateDer;
+
+use super::names::{Facts, issuer};
+
+/// Looks at the served `chain`, and at the CAs above it that are in `trusted`. Of a CA that is there twice, the
+/// renewed certificate counts.
+pub fn first_to_expire(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Facts> {
+    let parsed = |it: &CertificateDer<'_>| Facts::of(it).zip(issuer(it));
+    let mut path = Vec::from_iter(chain.iter().filter_map(parsed));
+    let trusted = Vec::from_iter(trusted.iter().filter_map(parsed));
+    loop {
+        let is_missing = |name: &str| path.iter().any(|it| it.1 == name) && path.iter().all(|it| it.0.subject != name);
+        match trusted.iter().filter(|it| is_missing(&it.0.subject)).max_by_key(|it| it.0.valid.1) {
+            Some(above) => path.push(above.clone()),
+            None => return path.into_iter().map(|it| it.0).min_by_key(|it| it.valid.1),
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Checks of a member's certificate ahead of need. Open connections outlive the certificates that they began with.
+
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+
+use super::context::Context;
+use super::diagnosis;
+use super::names::label;
+use super::session::Session;
+use super::settings::ClientAuth;
+use super::trust::Trust;
+
+const STORES: diagnosis::Stores = ("ssl.quorum.trustStore", "ssl.quorum.keyStore");
+
+/// The label of the peer's certificate, and whether it is trusted here.
+type Shown = Arc<OnceLock<(String, bool)>>;
+
+impl Context {
+    /// The subject and the issuer of this server's certificate.
+    #[doc(hidden)]
+    pub fn label(&self) -> String {
+        label(&self.chain[0])
+    }
+
+    /// As [`Session::dial`], and records the peer's certificate even if it is rejected. `None` unless opened for members.
+    #[doc(hidden)]
+    pub fn trial(&self, address: IpAddr) -> Option<(Session, Shown)> {
+        let (mut config, shown) = (ClientConfig::clone(self.dials.as_ref()?), Shown::default());
+        let recorder = Recorder { trust: self.trust.clone()?, shown: shown.clone() };
+        config.dangerous().set_certificate_verifier(Arc::new(recorder));
+        let client = super::Client { config: Arc::new(config), named_by: self.dialled_named_by };
+        Some((Session::connect(&client, address).ok()?.with_stores(STORES), shown))
+    }
+
+    /// Why a member with the same settings and trust store would reject this one. `names`: the hosts in this member's
+    /// line and their addresses; empty if they are unknown.
+    #[doc(hidden)]
+    pub fn rejects_itself(&self, names: &[String]) -> Option<String> {
+        let (trust, (own, above), now) = (self.trust.as_ref()?, self.chain.split_first()?, UnixTime::now());
+        let unused = ServerName::from(IpAddr::from([0; 4]));
+        let as_server = trust.verify_server_cert(own, above, &unused, &[], now).err();
+        let as_client =
+            trust.verify_client_cert(own, above, now).err().filter(|_| self.served.client_auth != ClientAuth::None);
+        if let Some(error) = as_server.or(as_client) {
+            return Some(diagnosis::explain(&error, STORES));
+        }
+        let setting = self.dialled_named_by?;
+        let is_named = names.is_empty() || names.iter().any(|name| self.served.certificate.names_host(name));
+        (!is_named).then(|| format!("its certificate does not name {} ({setting})", names.join(" or ")))
+    }
+}
+
+#[derive(Debug)]
+struct Recorder {
+    trust: Arc<Trust>,
+    shown: Shown,
+}
+
+impl ServerCertVerifier for Recorder {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verdict = self.trust.verify_server_cert(certificate, intermediates, name, ocsp, now);
+        self.shown.get_or_init(|| (label(certificate), verdict.is_ok()));
+        verdict
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        ServerCertVerifier::verify_tls12_signature(&*self.trust, message, certificate, signed)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        ServerCertVerifier::verify_tls13_signature(&*self.trust, message, certificate, signed)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ServerCertVerifier::supported_verify_schemes(&*self.trust)
+    }
+}

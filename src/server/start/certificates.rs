@@ -1,0 +1,78 @@
+//! What would fail at the next handshake or restart: the thread that makes trial handshakes, and the facts for reports.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+use std::{io, thread};
+
+use ringkeeper_console::control::Machines;
+use ringkeeper_state::mail::{HostFacts, SurveyKind};
+use ringkeeper_zab::View;
+
+use crate::clients::keyring::Keyring;
+use crate::peers::trial;
+
+/// Between two rounds of trials, however many handshakes a stranger lets fail.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+/// Certificates expire without an event, and Apache's members announce no change.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Default)]
+pub struct Certificates {
+    keyrings: Vec<Arc<Keyring>>,
+    rejections: Arc<Mutex<Vec<String>>>,
+}
+
+impl Certificates {
+    pub fn new(keyrings: impl Iterator<Item = Arc<Keyring>>) -> Certificates {
+        Certificates { keyrings: keyrings.collect(), ..Certificates::default() }
+    }
+
+    pub fn add_to(&self, mut facts: HostFacts) -> HostFacts {
+        let Some((_, first)) = self.keyrings.iter().map(|it| it.context().first_expiry()).min() else { return facts };
+        // The cause stays in the log: it names files, and anybody may ask `srvr`.
+        let stale = self.keyrings.iter().filter(|it| it.is_stale()).map(|keyring| {
+            format!(
+                "server {} cannot load the changed files of {}*, so it would not start again; see RK1202 in its log",
+                facts.setting("serverId"),
+                keyring.context().served.others.prefix()
+            )
+        });
+        facts.certificate_problems = stale.chain(self.rejections.lock().expect("no holder panics").clone()).collect();
+        facts.gauges.push(("certificate_problems", facts.certificate_problems.len() as i64));
+        HostFacts { first_expiring_certificate: Some(first), ..facts }
+    }
+
+    /// Tries the other members for as long as somebody holds a copy of `self`. Errors: the thread cannot be started.
+    pub fn start_trials(&self, keyring: Arc<Keyring>, machines: Machines) -> io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        let (shared, mut known, mut due) = (Arc::downgrade(&self.rejections), Vec::new(), Instant::now());
+        let run = move || {
+            while let Some(shared) = shared.upgrade() {
+                thread::sleep(PAUSE_MIN);
+                if keyring.take_trial_request() || !known.is_empty() {
+                    due = Instant::now();
+                }
+                if Instant::now() >= due
+                    && let Some(found) = runtime.block_on(try_all(&keyring, &machines))
+                {
+                    for new in found.iter().filter(|it| !known.contains(*it)) {
+                        tracing::warn!(code = "RK1203", "the next TLS handshake would fail: {new}");
+                    }
+                    shared.lock().expect("no holder panics").clone_from(&found);
+                    (known, due) = (found, Instant::now() + PAUSE_MAX);
+                }
+            }
+        };
+        thread::Builder::new().name("tls-trials".to_owned()).spawn(run).map(drop)
+    }
+}
+
+/// `None`: the current members are not known yet.
+async fn try_all(keyring: &Keyring, machines: &Machines) -> Option<Vec<String>> {
+    let member = machines.replica(|replica, now, _| replica.report(SurveyKind::Host, now).member).await.ok()??;
+    let (view, context) = (View::parse(&member.view).ok()?, keyring.context());
+    let peers = view.members.values().filter(|it| it.id != member.me && !it.has_wildcard());
+    let found = peers.filter_map(|peer| trial::rejection(&context, member.me, peer));
+    // A subject must not add lines to `srvr` or to the log.
+    Some(found.map(|text| format!("{text:.1000}").replace(char::is_control, "?")).collect())
+}

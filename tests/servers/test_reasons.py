@@ -1,0 +1,132 @@
+"""The tools name the certificate that would be rejected, and the reason why there is no quorum."""
+
+import json
+import shutil
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from desk import SUPER, Desk, http, metric
+from fixture import Ensemble, servers, wait_for
+
+Make = Callable[..., Ensemble]
+NAMES = "localhost,127.0.0.1,127.0.0.2,127.0.0.3"
+
+
+def until(desk: Desk, words: list[object], *texts: str) -> None:
+    def has_all() -> bool:
+        print(said := desk.run(*words, code=None, env=SUPER))
+        return all(text in said for text in texts)
+
+    wait_for(f"{words} prints {texts}", has_all, 90, 0.5)
+
+
+def with_quorum_tls(made: Ensemble, keys: Path, settings: str = "") -> Desk:
+    """Member N has the stores N.pem and N-ca.pem, from the CA `old`."""
+    desk = Desk(made)
+    desk.run("cert", keys / "old", NAMES, "elsewhere")
+    desk.run("cert", keys / "new", NAMES)
+    for member in made.members:
+        own = shutil.copy(keys / "old/localhost.pem", keys / f"{member.sid}.pem")
+        trusted = shutil.copy(keys / "old/authority.pem", keys / f"{member.sid}-ca.pem")
+        member.settings += f"sslQuorum=true\nssl.quorum.keyStore.location={own}\nssl.quorum.trustStore.location={trusted}\n{settings}"
+    return desk
+
+
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+def test_one_trust_store_lacks_the_new_ca(ensemble: Make, tmp_path: Path, protocol: str) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path, f"ssl.quorum.enabledProtocols={protocol}\n")
+    both = "".join((tmp_path / it / "authority.pem").read_text() for it in ("old", "new"))
+    for sid in 1, 2:
+        (tmp_path / f"{sid}-ca.pem").write_text(both)
+    made.__enter__()
+    shutil.copy(tmp_path / "new/localhost.pem", tmp_path / "1.pem")
+    problem = "server 3 rejects the certificate of server 1 (CN=localhost, issued by CN=Ensemble authority"
+    wait_for("both ends know", lambda: [metric(it, "certificate_problems") for it in made.members] == [1, 0, 1], 90, 0.5)
+    assert desk.run("status", code=3, env=SUPER).count(problem) == 1
+    until(desk, ["ok-to-stop", 2], "not ok to stop", problem)
+    assert not any(it["may_stop"] for it in json.loads(desk.run("status", "--json", code=3).splitlines()[-1])["members"])
+    assert problem.encode() in http(made[3], "/api/health")[1]
+    (tmp_path / "3-ca.pem").write_text(both)
+    desk.run("ok-to-stop", "--wait", 2)
+
+
+@pytest.mark.parametrize("protocol", ["TLSv1.2", "TLSv1.3"])
+def test_an_apache_member_lacks_the_new_ca(ensemble: Make, tmp_path: Path, protocol: str) -> None:
+    made = ensemble(["ringkeeper", "ringkeeper", "apache39"], start=False)
+    desk = with_quorum_tls(made, tmp_path, f"ssl.quorum.enabledProtocols={protocol}\n")
+    made[3].settings += "admin.enableServer=false\n"
+    made.__enter__()
+    shutil.copy(tmp_path / "new/localhost.pem", tmp_path / "1.pem")
+    until(desk, ["status"], "server 3 rejects the certificate of server 1 (CN=localhost")
+    shutil.copy(tmp_path / "old/localhost.pem", tmp_path / "1.pem")
+    until(desk, ["status"], "GOOD")
+
+
+def test_a_wrong_name_and_a_broken_store(ensemble: Make, tmp_path: Path) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path, "ssl.quorum.hostnameVerification=true\n")
+    made.__enter__()
+    assert "would reject" not in desk.run("check-config", made[1].cfg)
+    shutil.copy(tmp_path / "old/elsewhere.pem", tmp_path / "1.pem")
+    (tmp_path / "2.pem").write_text("half a file")
+    assert "would reject this server (CN=elsewhere" in desk.run("check-config", made[1].cfg)
+    until(desk, ["status"], "DEGRADED", "server 3 rejects the certificate of server 1 (CN=elsewhere", "does not name 127.",
+          "server 2 cannot load the changed files of ssl.quorum.*")
+
+
+def test_rejected_handshakes_prevent_a_quorum(ensemble: Make, tmp_path: Path) -> None:
+    desk = with_quorum_tls(made := ensemble(start=False), tmp_path)
+    for member in made.members:
+        shutil.copy(tmp_path / "new/localhost.pem", tmp_path / f"{member.sid}.pem")
+        member.launch()
+    assert "not signed by a trusted CA" in desk.run("check-config", made[1].cfg)
+    until(desk, ["status"], "NO QUORUM", "Correct the certificate problems", "server 1 rejects the certificate of server 2")
+    until(desk, ["health", made[1].cfg], "has no leader", "not signed by a trusted CA")
+
+
+@pytest.mark.parametrize("first", ["root", "intermediate", "leaf"])
+def test_the_earliest_expiry_in_the_chain_counts(ensemble: Make, tmp_path: Path, first: str) -> None:
+    signer: list[str] = []
+    for name in "root", "intermediate", "leaf":
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", f"/CN={name}", "-keyout", f"{name}.key",
+                        "-out", name, "-days", "2" if name == first else "365", *signer], cwd=tmp_path, check=True)
+        signer = ["-CA", name, "-CAkey", f"{name}.key"]
+    (tmp_path / "chain").write_text("".join((tmp_path / it).read_text() for it in ("leaf.key", "leaf", "intermediate")))
+    desk = Desk(made := ensemble(1, start=False))
+    made[1].settings += f"client.portUnification=true\nssl.keyStore.location={tmp_path}/chain\nssl.trustStore.location={tmp_path}/root\n"
+    made.__enter__()
+    assert 86_400 < metric(made[1], "certificate_expires_in_s") <= 2 * 86_400
+    assert any(it.startswith("# Warning") and f"CN={first}" in it for it in desk.run("check-config", made[1].cfg).splitlines())
+    until(desk, ["status"], f"Certificates: CN={first} (")
+
+
+def test_voters_without_data_are_named(ensemble: Make) -> None:
+    desk = Desk(made := ensemble(start=False))
+    made[1].launch()
+    made[2].launch()
+    until(desk, ["status"], "Start server 3. A new ensemble needs all voters", "servers 1,2 have no data")
+    made[3].launch()
+    made.settle()
+    desk.run("shell", "create", "/app")
+    made[2].stop()
+    made[3].stop()
+    shutil.rmtree(made[2].data)
+    made[2].launch()
+    until(desk, ["status"], "Bring back server 3.", "server 2 has no data")
+    until(desk, ["health", made[1].cfg], "2 of 3 voters answer", "no data to vote with")
+
+
+@pytest.mark.parametrize("https", ["false", "true"])
+def test_health_of_a_member_without_a_plain_client_port(ensemble: Make, tmp_path: Path, https: str) -> None:
+    desk = Desk(made := ensemble(start=False))
+    desk.run("cert", tmp_path, "zk1")
+    lines = [it for it in made[1].write_configuration().read_text().splitlines() if not it.startswith("clientPort")]
+    lines += [f"secureClientPort={made[1].client_port}", f"ringkeeper.adminUsesClientTls={https}",
+              f"ssl.keyStore.location={tmp_path}/zk1.pem", f"ssl.trustStore.location={tmp_path}/authority.pem"]
+    (cfg := tmp_path / "zoo.cfg").write_text("\n".join(lines))
+    made[1].launch(words=[servers.ringkeeper_binary(), "serve", cfg])
+    until(desk, ["health", cfg], "server 1 has no leader: 1 of 3 voters answer")
+    made[2].launch()
+    made[3].launch()
+    assert "serving" in desk.run("health", "--wait", 90, cfg)
