@@ -1,0 +1,60 @@
+"""Runs secure.md, replace-disk.md and replace-ca.md on four hosts."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import namespaces
+import pytest
+from fixture import servers
+
+HERE = Path(__file__).resolve().parent
+sys.path.append(str(HERE.parent / "install"))
+
+from manual import Command, compare, of_test  # noqa: E402
+
+CURL = "curl -fsS --noproxy '*' --cacert clients/authority.pem"
+
+
+def steps() -> list[Command]:
+    stop, *start = of_test("replace-disk", __file__)
+    return [
+        *of_test("secure", __file__),
+        Command("ssh zk1 ringkeeper health --wait 60 /etc/ringkeeper/zoo.cfg", ["serving"]),
+        Command("ringkeeper status --wait 60 --json | jq -c '[.findings[] | select(.level == \"note\")]'", ["[]"]),
+        Command(f"{CURL} --cert clients/operator.pem https://zk1:8080/api/ensemble | jq -c '[.members[].console]'",
+                ['[null,"zk2:8080","zk3:8080"]']),
+        Command(f"{CURL} https://zk1:8080/member", fails=True),
+        Command(f"{CURL} --cert $HOSTS/zk2/etc/member.pem https://zk1:8080/member", fails=True),
+        Command(f"{CURL} --cert clients/app.pem -H 'Authorization: x509' https://zk1:8080/commands/snapshot", ["403"], fails=True),
+        stop,
+        Command("ringkeeper backup save while-down.snapshot; rm -r $HOSTS/zk2/data; mkdir $HOSTS/zk2/data"),
+        *start,
+        Command("ringkeeper shell get /app/mode --server zk2:2281", ["fast"]),
+        *of_test("replace-ca", __file__),
+        Command("ringkeeper shell top clients --once"),
+        Command("ringkeeper shell ls / --key-store clients/operator.pem --connect-timeout 2", ["rejects the certificate"], fails=True),
+        Command("for n in 1 2 3; do ringkeeper ok-to-stop --wait $n; ssh zk$n systemctl restart ringkeeper; done"),
+        Command("ringkeeper status --wait 60; ringkeeper member remove 3; ringkeeper member add server.3=zk3:2888:3888", ["GOOD"]),
+        Command("grep 'handshake would fail' $HOSTS/*/log", fails=True),
+    ]
+
+
+@pytest.mark.system
+def test_the_pages_work_from_the_operators_host(tmp_path: Path) -> None:
+    if os.geteuid() or not namespaces.are_allowed():
+        pytest.skip("it needs root, and a machine that allows namespaces")
+    script, commands = ["set -eo pipefail", "umask 022", f". {HERE}/four_hosts.sh"], steps()
+    for number, step in enumerate(commands):
+        text = f"if {step.text}; then exit 1; fi" if step.fails else step.text
+        script.append(f"{{ {text}\n}} >{tmp_path}/{number}.out 2>&1\n: >{tmp_path}/{number}.done")
+    variables = {"PATH": os.environ["PATH"], "BINARY": str(Path(servers.ringkeeper_binary()).resolve())}
+    subprocess.run(namespaces.around("timeout", "400", "bash", "-c", "\n".join(script)), cwd=tmp_path, env=variables,
+                   stdin=subprocess.DEVNULL)
+    for log in tmp_path.glob("hosts/*/log"):
+        print(log, log.read_text()[-2000:])
+    for number, step in enumerate(commands):
+        output = (tmp_path / f"{number}.out").read_text(errors="replace")
+        assert (tmp_path / f"{number}.done").exists(), f"$ {step.text}\n{output}"
+        compare(step, output)
