@@ -79,7 +79,7 @@ def precedence():
         for line in "history /locked", "shell cat /locked --at now", "backup save copy", "status --wait 60":
             expect(nobody not in run(f"{line} --profile listed"), f"{line} has not passed over the dead admin port")
         run("shell watchers /locked --profile listed", 1, "No watcher of /locked")
-        run("slow --profile listed", 1, "asks one admin port")
+        expect(nobody in run("slow --profile listed"), "slow does not name the admin port that it skipped")
 
 
 def broken():

@@ -1,4 +1,4 @@
-//! The options of a command that speaks to one server's admin port.
+//! The options of a command that speaks to admin ports.
 
 use clap::Args;
 use ringkeeper_client::{ConnectArgs, Options, http};
@@ -9,7 +9,7 @@ use crate::admin::{AdminPorts, guess};
 
 #[derive(Clone, Debug, Args)]
 pub struct AdminPort {
-    /// The server's admin address [default: found from the first --server, usually port 8080].
+    /// The server's admin address, or a list of the members' [default: found from the first --server, usually port 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
     admin: Option<String>,
 
@@ -24,12 +24,39 @@ impl AdminPort {
         request(&options, &self.admin.clone().unwrap_or_else(usual), method, target)
     }
 
+    /// Asks the ports of a list in `--admin` one by one, as the iterator advances. Ports that do not answer a probe are
+    /// reported and skipped. Errors: no port answers.
+    pub(super) fn ask_each(
+        &self,
+        method: &str,
+        target: &str,
+    ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
+        let options = self.connect.options()?;
+        let servers = match &self.admin {
+            Some(list) if list.contains(',') => answering(&options, list)?,
+            Some(one) => vec![one.clone()],
+            None => vec![guess(&options, &options.servers[0]).to_string()],
+        };
+        Ok(servers.into_iter().map(move |server| request(&options, &server, method, target)))
+    }
+
     /// For what every member can do: `--admin` may be a list.
     pub(crate) fn ask_any(&self, method: &str, target: &str) -> Result<Value, String> {
         let Some(list) = &self.admin else { return self.ask(method, target) };
         let options = self.connect.options()?;
         request(&options, &AdminPorts::new(&options, Some(list))?.choose(&options)?.to_string(), method, target)
     }
+}
+
+fn answering(options: &Options, list: &str) -> Result<Vec<String>, String> {
+    let (ports, mut found) = (AdminPorts::new(options, Some(list))?, Vec::new());
+    for address in &ports.addresses {
+        match ports.probe(options, address) {
+            Ok(_) => found.push(address.to_string()),
+            Err(why) => eprintln!("Skipping a member: {why}"),
+        }
+    }
+    if found.is_empty() { Err(format!("none of {list} answers")) } else { Ok(found) }
 }
 
 fn request(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, String> {

@@ -26,5 +26,17 @@ pub fn handover(args: &HandoverArgs) -> Result<(), String> {
 
 fn ask(args: &HandoverArgs) -> Result<serde_json::Value, String> {
     let target = args.to.map_or("/handover".to_owned(), |to| format!("/handover?to={to}"));
-    args.server.ask("POST", &target)
+    let mut last = Err(String::new());
+    for answer in args.server.ask_each("POST", &target)? {
+        // Only the leader acts. After its answer, another request could move leadership a second time.
+        let is_from_follower = match &answer {
+            Ok(answer) => answer["moved"] == false && args.to.is_none(),
+            Err(why) => why.contains("leads: ask that one") || why.contains("has no leader"),
+        };
+        last = answer;
+        if !is_from_follower {
+            break;
+        }
+    }
+    last
 }

@@ -42,8 +42,16 @@ pub fn slow(args: &SlowArgs) -> Result<(), String> {
 }
 
 fn fetch(args: &SlowArgs) -> Result<Vec<SlowRequest>, String> {
-    serde_json::from_value(args.server.ask("GET", "/slow")?)
-        .map_err(|error| format!("the answer is no list of slow requests: {error}"))
+    let mut all: Vec<SlowRequest> = Vec::new();
+    for answer in args.server.ask_each("GET", "/slow")? {
+        let is_first = all.is_empty();
+        let requests = serde_json::from_value(answer?);
+        all.append(&mut requests.map_err(|error| format!("the answer is no list of slow requests: {error}"))?);
+        if !is_first {
+            all.sort_by_key(|request| std::cmp::Reverse(request.time));
+        }
+    }
+    Ok(all)
 }
 
 fn line(request: &SlowRequest) -> String {
