@@ -26,7 +26,7 @@ def with_consoles(cluster: Ensemble, settings: str = "") -> Ensemble:
     ports = servers.unused_ports(len(cluster.members))
     listed = ",".join(f"{sid}=127.0.0.1:{port}" for sid, port in enumerate(ports, 1))
     cluster.settings = cluster.settings.replace("admin.enableServer=false\n", "")
-    for member, port in zip(cluster.members, ports):
+    for member, port in zip(cluster.members, ports, strict=True):
         member.admin = f"127.0.0.1:{port}"
         member.settings = f"admin.serverAddress=127.0.0.1\nadmin.serverPort={port}\nringkeeper.consoleMembers={listed}\n{SUPER}{settings}"
     return cluster.__enter__()
@@ -95,7 +95,8 @@ def test_imported_counters_warn_until_their_znodes_are_recreated(ensemble: Start
     server = with_consoles(cluster)[1]
     await_alerts(server, ("version", "/state"), ("sequence", "/locks"), ("acl_version", "/acl"))
     said = status(ringkeeper, server)
-    assert all(it in said for it in ("Data versions: /state is at 83 %", "counters: /locks is at 99 %", "ACL versions: /acl is at 93 %")), said
+    for warning in ("Data versions: /state is at 83 %", "counters: /locks is at 99 %", "ACL versions: /acl is at 93 %"):
+        assert warning in said
     with server.connect() as client:
         client.create("/locks/one")
         client.delete("/locks/one")
@@ -150,7 +151,8 @@ def test_top_sums_all_members_and_names_the_missing(ensemble: Start, ringkeeper:
 
 
 def test_reads_at_another_member_are_checked_against_the_callers_address(ensemble: Start) -> None:
-    cluster = with_consoles(ensemble(3, start=False), "IPAuthenticationProvider.usexforwardedfor=true\nringkeeper.consoleAddresses=127.0.0.0/8\n")
+    behind_proxy = "IPAuthenticationProvider.usexforwardedfor=true\nringkeeper.consoleAddresses=127.0.0.0/8\n"
+    cluster = with_consoles(ensemble(3, start=False), behind_proxy)
     with cluster[2].connect() as client:
         client.multi((wire.CREATE, wire.create("/closed", b"", [(31, "ip", "127.0.0.1")])))
         client.create("/closed/payroll")

@@ -17,7 +17,7 @@ const numbers = (order, rows) => Object.entries(ORDERS).map(([title, key]) => [
 
 export const sessionColumns = (order, rows) => [
   ['Client', it => html`<strong>${it.host}</strong><span class="soft">:${it.port}</span><small><${Session} id=${it.session} /></small>`],
-  ['User', it => plain(it.users.join(', ')) || '–', 'wrap'],
+  ['User', it => plain(it.users.join(', ')) || '–', 'wrap short'],
   ['Member', it => (it.member ? html`<a class="roomy" href="#/member/${it.member}">${it.member}</a>` : '–'), 'minor'],
   ...numbers(order, rows),
   ['Latency', it => duration(it.latency_ms), 'number minor'],
