@@ -34,6 +34,8 @@ pub(super) struct Event {
     line: Option<String>,
     /// Otherwise a roll call has found it, and it may be much older.
     pub is_exact: bool,
+    /// Of a lost leader: the epoch of its successor. Members date that election differently.
+    before_epoch: Option<i64>,
 }
 
 impl Event {
@@ -74,7 +76,14 @@ impl Timeline {
         if self.down(&member).is_some() == is_up {
             // The member that has noted the last event may have a clock that is ahead.
             let at = self.events.iter().filter(|it| it.member == member).fold(at, |at, it| at.max(it.at + 1));
-            self.merge([Event { at, kind: if is_up { Kind::Up } else { Kind::Down }, member, line: None, is_exact }]);
+            self.merge([Event {
+                at,
+                kind: if is_up { Kind::Up } else { Kind::Down },
+                member,
+                line: None,
+                is_exact,
+                before_epoch: None,
+            }]);
         }
     }
 
@@ -106,7 +115,15 @@ impl Timeline {
             Some(began)
                 if self.events.iter().all(|it| it.member != member || it.at < began || it.kind == Kind::Down) =>
             {
-                self.merge([Event { at: began - 1, kind: Kind::Down, member, line: None, is_exact: true }]);
+                let before_epoch = election.and_then(|it| it.elected).map(|it| it.epoch);
+                self.merge([Event {
+                    at: began - 1,
+                    kind: Kind::Down,
+                    member,
+                    line: None,
+                    is_exact: true,
+                    before_epoch,
+                }]);
             }
             _ => self.note(at, member, false, true),
         }
@@ -114,7 +131,14 @@ impl Timeline {
 
     fn note_list(&mut self, at: i64, list: BTreeMap<ServerId, String>) {
         let Some(before) = self.list.replace(list.clone()) else { return };
-        let event = |id: &ServerId, kind, line| Event { at, kind, member: id.to_string(), line, is_exact: true };
+        let event = |id: &ServerId, kind, line| Event {
+            at,
+            kind,
+            member: id.to_string(),
+            line,
+            is_exact: true,
+            before_epoch: None,
+        };
         let new = list.iter().filter(|(id, line)| before.get(id) != Some(line)).map(|(id, line)| {
             event(id, if before.contains_key(id) { Kind::Changed } else { Kind::Added }, Some(line.clone()))
         });

@@ -37,7 +37,12 @@ function ofEvent({ at, kind, member, line, is_exact }) {
 
 /** `member`: only what concerns that one. @param {{ ensemble: Ensemble, member?: string }} props */
 export function Timeline({ ensemble, member }) {
-  const all = [...ensemble.events.map(ofEvent), ...ensemble.elections.map(ofElection)].sort((one, other) => other.at - one.at);
+  /** A lost leader precedes the election that it caused, also if another member's clock has dated it. @param {MemberEvent} event */
+  const dated = event => {
+    const caused = ensemble.elections.find(it => it.epoch && it.epoch === event.before_epoch);
+    return caused ? { ...event, at: Math.min(event.at, caused.began - 1) } : event;
+  };
+  const all = [...ensemble.events.map(dated).map(ofEvent), ...ensemble.elections.map(ofElection)].sort((one, other) => other.at - one.at);
   const entries = all.filter(it => !member || it.members.includes(member));
   return html`
     <${Card} title="Timeline" aside="What the running members remember">

@@ -16,7 +16,8 @@
  *   connections?: number, uptime_ms?: number, executors: Executor[] }} Member
  * @typedef {{ name: string, cpu?: number, connections: number, busy_percent?: number, mailbox_wait_us?: number }} Executor
  * @typedef {{ began: number, cause: string, former?: string, leader?: string, epoch?: number, took_ms?: number }} Election
- * @typedef {{ at: number, kind: 'down' | 'up' | 'added' | 'changed' | 'removed', member: string, line?: string, is_exact: boolean }} MemberEvent
+ * @typedef {{ at: number, kind: 'down' | 'up' | 'added' | 'changed' | 'removed', member: string, line?: string, is_exact: boolean,
+ *   before_epoch?: number }} MemberEvent
  * @typedef {{
  *   members: Member[], elections: Election[], events: MemberEvent[], is_standalone: boolean, is_ready: boolean, is_in_quorum: boolean,
  *   readiness: string, heard: number }} Ensemble
