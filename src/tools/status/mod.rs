@@ -28,7 +28,7 @@ use crate::operate::with_progress;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(
-    mut_arg("connect_timeout", |arg| arg.default_value("3").help("How long a member has to answer")),
+    mut_arg("connect_timeout", |arg| arg.default_value("3s").help("How long a member has to answer")),
     after_help = "Exit codes: 0 good, 3 degraded, 4 no quorum, 5 nobody answers; 1 a file cannot be written, 2 wrong usage."
 )]
 pub struct StatusArgs {
@@ -36,15 +36,15 @@ pub struct StatusArgs {
     #[arg(long)]
     json: bool,
 
-    /// Ask again for so long, until the ensemble is good.
-    #[arg(long, default_value_t = 0, value_name = "SECONDS")]
+    /// Wait up to this long for the ensemble to be good, like 30s or 5m.
+    #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
     wait: u64,
 
-    /// Also write an archive (.tar.gz) for a report: settings, metrics and health, without values or secrets.
+    /// Also write a support bundle (.tar.gz): settings, metrics and health, without znode values or secrets.
     #[arg(long, value_name = "FILE")]
     bundle: Option<PathBuf>,
 
-    /// The admin port of any member [default: 8080 on the hosts of --server].
+    /// The admin address of any member [default: found from --server, usually port 8080].
     #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
     admin: Option<String>,
 
