@@ -153,10 +153,10 @@ impl Clients {
 impl ReadHandler<'_> {
     /// While all clients together take too much memory, drops the names of listed parents, then closes the callers of
     /// four-letter words, then refuses pending reads, then closes the largest connections.
-    #[inline]
+    #[inline(always)]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
         if self.clients.memory() + self.committed.listings.memory() > self.clients.allowance.memory_bytes {
-            self.close_largest(now, out);
+            self.reborrow().close_largest(now, out);
         }
     }
 

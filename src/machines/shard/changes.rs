@@ -121,14 +121,14 @@ impl ChangeHandler<'_> {
                 self.count_ttl(node, Counter::TtlNodeCreatedCount);
                 self.committed.listings.on_changed(node.path_bytes(), true, *parent_pzxid);
                 if !self.clients.watches.is_empty() {
-                    self.fire(EventKind::NodeCreated, node.path(), zxid, now, out);
-                    self.fire_parent(node.path(), zxid, now, out);
+                    self.reborrow().fire(EventKind::NodeCreated, node.path(), zxid, now, out);
+                    self.reborrow().fire_parent(node.path(), zxid, now, out);
                 }
             }
             Change::Remove { node, parent_pzxid } => {
                 if !self.clients.watches.is_empty() {
-                    self.fire(EventKind::NodeDeleted, node.path(), zxid, now, out);
-                    self.fire_parent(node.path(), zxid, now, out);
+                    self.reborrow().fire(EventKind::NodeDeleted, node.path(), zxid, now, out);
+                    self.reborrow().fire_parent(node.path(), zxid, now, out);
                 }
                 self.committed.tree.absorb(change);
                 self.count_write(change, node, 0);
@@ -139,7 +139,7 @@ impl ChangeHandler<'_> {
                 self.committed.tree.absorb(change);
                 self.count_write(change, node, node.data_len());
                 if !self.clients.watches.is_empty() {
-                    self.fire(EventKind::NodeDataChanged, node.path(), zxid, now, out);
+                    self.reborrow().fire(EventKind::NodeDataChanged, node.path(), zxid, now, out);
                 }
             }
             Change::SetAcl { .. }
@@ -164,11 +164,12 @@ impl ChangeHandler<'_> {
         if self.settings.shard == ShardId(0) {
             let path = node.path_bytes();
             if self.counters.metrics.write_per_namespace.add(path, (path.len() + data_bytes) as u64) {
-                self.sample_change(change);
+                self.reborrow().sample_change(change);
             }
         }
     }
 
+    #[inline(always)]
     fn count_ttl(&mut self, node: &Znode, counter: Counter) {
         if self.settings.shard == ShardId(0) && matches!(node.kind(self.committed.tree.rules()), ZnodeKind::Ttl(_)) {
             self.counters.metrics.count(counter);

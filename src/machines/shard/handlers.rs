@@ -26,6 +26,13 @@ pub(super) struct ReadHandler<'a> {
 }
 
 impl ReadHandler<'_> {
+    /// For a rare call out of an inlined method. Passing `self` would write the handler to the stack in the usual case, too.
+    #[inline(always)]
+    pub fn reborrow(&mut self) -> ReadHandler<'_> {
+        let ReadHandler { settings, committed, clients, counters } = self;
+        ReadHandler { settings, committed, clients, counters }
+    }
+
     #[inline(always)]
     pub fn replies(&mut self) -> ReplyHandler<'_> {
         let ReadHandler { committed, clients, counters, .. } = self;
@@ -91,6 +98,13 @@ pub(super) struct ChangeHandler<'a> {
 }
 
 impl ChangeHandler<'_> {
+    /// As [`ReadHandler::reborrow`].
+    #[inline(always)]
+    pub fn reborrow(&mut self) -> ChangeHandler<'_> {
+        let ChangeHandler { settings, committed, clients, counters, events } = self;
+        ChangeHandler { settings, committed, clients, counters, events }
+    }
+
     #[inline(always)]
     pub fn reads(&mut self) -> ReadHandler<'_> {
         let ChangeHandler { settings, committed, clients, counters, .. } = self;
