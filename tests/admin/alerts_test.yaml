@@ -192,6 +192,7 @@ tests:
   - interval: 1m
     input_series:
       - {series: 'certificate_expires_in_s{job="bad", instance="bad1"}', values: "1100000-60x20"}
+      - {series: 'ringkeeper_certificate_info{job="bad", instance="bad1", kind="expiry", text="CN=ca"}', values: "1x20"}
       - {series: 'quorum_certificate_expires_in_s{job="bad", instance="bad2"}', values: "1100000-60x20"}
       - {series: 'certificate_expires_in_s{job="good", instance="good1"}', values: "1300000-60x20"}
     alert_rule_test:
@@ -199,7 +200,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, instance: bad1}
-            exp_annotations: {summary: "A certificate of bad1 expires within two weeks.", runbook: ringkeeper help RingkeeperCertificateExpires}
+            exp_annotations: {summary: "A certificate of bad1 expires within two weeks. It is CN=ca.", runbook: ringkeeper help RingkeeperCertificateExpires}
           - exp_labels: {severity: warning, job: bad, instance: bad2}
             exp_annotations: {summary: "A certificate of bad2 expires within two weeks.", runbook: ringkeeper help RingkeeperCertificateExpires}
 
@@ -251,6 +252,7 @@ tests:
       - {series: 'ringkeeper_znode_limit_ratio{job="good", instance="good1", kind="value"}', values: "0.79x10"}
       - {series: 'ringkeeper_znode_limit_ratio{job="good", instance="good1", kind="version"}', values: "0.79x10"}
       - {series: 'certificate_problems{job="bad", instance="bad1"}', values: "2x10"}
+      - {series: 'ringkeeper_certificate_info{job="bad", instance="bad1", kind="problem", text="CN=zk1 is rejected"}', values: "1x10"}
       - {series: 'certificate_problems{job="good", instance="good1"}', values: "0x7 1 0"}
     alert_rule_test:
       - alertname: RingkeeperZnodeNearMaxBuffer
@@ -281,5 +283,5 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: bad, instance: bad1}
             exp_annotations:
-              summary: "bad1 would fail its next TLS handshake with a member, or cannot load a changed store."
+              summary: "bad1 would fail its next TLS handshake with a member, or cannot load a changed store. Cause: CN=zk1 is rejected."
               runbook: ringkeeper help RingkeeperCertificateRejected

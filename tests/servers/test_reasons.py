@@ -47,7 +47,7 @@ def test_one_trust_store_lacks_the_new_ca(ensemble: Make, tmp_path: Path, protoc
     assert desk.run("status", code=3, env=SUPER).count(problem) == 1
     until(desk, ["ok-to-stop", 2], "not ok to stop", problem)
     assert not any(it["may_stop"] for it in json.loads(desk.run("status", "--json", code=3).splitlines()[-1])["members"])
-    assert problem.encode() in http(made[3], "/api/health")[1]
+    assert all(problem.encode() in http(made[3], it)[1] for it in ("/api/health", "/metrics"))
     (tmp_path / "3-ca.pem").write_text(both)
     desk.run("ok-to-stop", "--wait", 2)
 
@@ -98,6 +98,7 @@ def test_the_earliest_expiry_in_the_chain_counts(ensemble: Make, tmp_path: Path,
     made.__enter__()
     assert 86_400 < metric(made[1], "certificate_expires_in_s") <= 2 * 86_400
     assert any(it.startswith("# Warning") and f"CN={first}" in it for it in desk.run("check-config", made[1].cfg).splitlines())
+    assert f'kind="expiry",text="CN={first} ('.encode() in http(made[1], "/metrics")[1]
     until(desk, ["status"], f"Certificates: CN={first} (")
 
 

@@ -151,7 +151,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A certificate of {{ $labels.instance }} expires within two weeks."
+          summary: >-
+            A certificate of {{ $labels.instance }} expires within two weeks.
+            {{- range printf `ringkeeper_certificate_info{kind="expiry",job=%q,instance=%q}` $labels.job $labels.instance | query }}
+            It is {{ .Labels.text }}.{{ end }}
           runbook: ringkeeper help RingkeeperCertificateExpires
 
       - alert: RingkeeperClocksDiffer
@@ -171,7 +174,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} would fail its next TLS handshake with a member, or cannot load a changed store."
+          summary: >-
+            {{ $labels.instance }} would fail its next TLS handshake with a member, or cannot load a changed store.
+            {{- range printf `ringkeeper_certificate_info{kind="problem",job=%q,instance=%q}` $labels.job $labels.instance | query }}
+            Cause: {{ .Labels.text }}.{{ end }}
           runbook: ringkeeper help RingkeeperCertificateRejected
 
       - alert: RingkeeperZnodeNearMaxBuffer

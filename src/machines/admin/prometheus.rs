@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{Display, Write};
 
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
-use ringkeeper_state::mail::{Report, Spread};
+use ringkeeper_state::mail::{HostFacts, Report, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
 use super::executors::ExecutorLoad;
@@ -74,6 +74,15 @@ fn znode_limits(ratios: &ZnodeRatios) -> Page {
     page
 }
 
+/// The alerts quote these texts.
+fn certificates(page: &mut Page, host: &HostFacts) {
+    let help = "always 1; the label text names the certificate that expires first (kind expiry), or one certificate \
+                problem (kind problem)";
+    page.family("ringkeeper_certificate_info", "gauge", help);
+    host.first_expiring_certificate.iter().for_each(|it| page.sample("", &[("kind", "expiry"), ("text", it)], 1));
+    host.certificate_problems.iter().for_each(|it| page.sample("", &[("kind", "problem"), ("text", it)], 1));
+}
+
 /// The operating system's numbers for the process.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Process {
@@ -109,6 +118,7 @@ impl Exporter {
     fn page(&mut self, report: &Report, process: Option<&Process>, now: Instant) -> Page {
         let (mut page, cores) = (Page::default(), CoreMetrics::of(report));
         gauges(&mut page, report);
+        certificates(&mut page, &report.replica.host);
         for (name, count, help) in cores.counters() {
             page.counter(name, self.counters_end_with_total, help).sample("", &[], count);
         }
