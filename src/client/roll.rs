@@ -124,11 +124,11 @@ impl Roll {
     }
 
     /// Errors: why these members must keep running. Any stop can cause an election, which needs new handshakes. So with
-    /// a certificate problem only members that do not serve anyway may stop.
+    /// a certificate problem only a member that says it is not serving may stop. A silent one may just reject this client.
     #[doc(hidden)]
     pub fn may_stop(&self, ids: &[ServerId], certificate_problem: Option<&str>) -> Result<(), String> {
         self.has_quorum(&self.view, ids)?;
-        match certificate_problem.filter(|_| ids.iter().any(|id| self.mode(*id).is_some())) {
+        match certificate_problem.filter(|_| ids.iter().any(|id| self.answers.get(id) != Some(&Answer::NotServing))) {
             Some(problem) => Err(format!("the ensemble may not recover, because {problem}")),
             None => Ok(()),
         }

@@ -34,10 +34,16 @@ def steps() -> list[Command]:
         Command("ringkeeper shell get /app/mode --server zk2:2281", ["fast"]),
         *of_test("replace-ca", __file__),
         Command("ringkeeper shell top clients --once"),
-        Command("ringkeeper shell ls / --key-store clients/operator.pem --connect-timeout 2", ["rejects the certificate"], fails=True),
+        Command("ringkeeper shell ls / --key-store $retired/clients/operator.pem --connect-timeout 2", ["rejects the certificate"],
+                fails=True),
         Command("for n in 1 2 3; do ringkeeper ok-to-stop --wait $n; ssh zk$n systemctl restart ringkeeper; done"),
         Command("ringkeeper status --wait 60; ringkeeper member remove 3; ringkeeper member add server.3=zk3:2888:3888", ["GOOD"]),
         Command("grep 'handshake would fail' $HOSTS/*/log", fails=True),
+        # One host is back at the old CAs. It rejects the operator, but still serves and votes.
+        Command("put zk3 member-ca.pem < $retired/members/authority.pem; put zk3 client-ca.pem < $retired/clients/authority.pem"),
+        Command("until { ringkeeper status || true; } > seen; grep 'Correct its ssl' seen && grep 'certificate of server' seen; "
+                "do sleep 1; done"),
+        Command("ringkeeper ok-to-stop 3", ["may not recover"], fails=True),
     ]
 
 

@@ -27,7 +27,7 @@ const KEYWORDS: &[(&str, &str)] = &[
     ("leaders", "membership"),
     ("locks", "lock recipe recipes mutex fencing"),
     ("member", "add-node remove-node scale"),
-    ("model", "guarantees consistency acl acls permissions znode kazoo curator"),
+    ("model", "guarantees consistency acl acls noauth permissions znode kazoo curator"),
     ("monitoring", "prometheus grafana"),
     ("releases", "upgrade downgrade changelog"),
     ("replace-ca", "rotate rotation authority ca"),

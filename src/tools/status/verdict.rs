@@ -245,6 +245,10 @@ fn of_member(server: &Server, roll: Option<&Roll>, has_quorum: bool, found: &mut
             ),
             "Name the client ports of all members in --server.",
         ),
+        Answer::Silent(why) if server.srvr.text.is_empty() && why.contains("certificate") => (
+            format!("is unreachable: {why}"),
+            "The server is running. Correct its ssl.* stores, or those of this command. More: `ringkeeper help tls`",
+        ),
         Answer::Silent(why) if server.srvr.text.is_empty() => (
             format!("is unreachable: {why}"),
             "Start the server. If it is running, check its host and its log. More: `ringkeeper help RingkeeperMemberDown`",
