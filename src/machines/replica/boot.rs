@@ -11,7 +11,7 @@ use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
     BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, ProgressNote, Rebuilt, State, check_epochs,
-    doubtful_epochs, rebuild, tree_rules, verify_epochs, verify_journal,
+    doubtful_epochs, may_be_purged_through, rebuild, tree_rules, verify_epochs, verify_journal,
 };
 use super::{AllSettings, Effects, Replica, Settings};
 
@@ -55,6 +55,8 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     }
     let (replayed, torn) = (position.replayed, position.torn);
     let snapshot_count = inventory.snapshots.len();
+    // The next start finds notes, and then needs a snapshot that the journal overlaps.
+    let needs_snapshot = snapshot.is_some_and(|zxid| may_be_purged_through(media, &inventory, zxid));
     let mut effects = Effects::default();
     let mut kept = inventory.snapshots;
     let mut unreadable = None;
@@ -74,6 +76,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     let mut core =
         Core::new(state, position, settings, SnapshotsOnDisk { kept, loaded: snapshot }, unreadable, seed, now);
     core.storage.snapshots.on_replayed(replayed, recent.replayed_bytes);
+    core.storage.snapshots.is_asked_for = needs_snapshot;
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
         Member::start(settings, epochs, recent.records.into(), snapshot_count, seed, turn)

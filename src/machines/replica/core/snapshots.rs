@@ -293,6 +293,12 @@ impl DiskHandler<'_> {
         if self.storage.is_damaged() && mark("a damaged member takes no snapshot") {
             return;
         }
+        // The beginning of an epoch is in no segment. After a purge, nothing would join its snapshot to the journal.
+        let is_unlogged =
+            self.zxids.proposed.counter() == 0 && self.zxids.proposed > self.storage.journal.last_appended();
+        if is_unlogged && mark("a snapshot waits for the epoch's first record") {
+            return;
+        }
         self.storage.snapshots.is_asked_for = false;
         (self.storage.snapshots.records_since, self.storage.snapshots.replayed_bytes) = (0, 0);
         self.storage.snapshots.bytes_before = written;

@@ -215,18 +215,19 @@ pub fn rebuild(
     Ok(Rebuilt { state, snapshot, position })
 }
 
-/// Whether the directory looks as the first release may leave it: its purge also deleted the segment that ends exactly
-/// at the only snapshot. The digest of the next record then proves that the tree has missed nothing.
-fn may_be_purged_through(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
-    let has_digest = |segment: &SegmentId| {
-        let mut bytes = Vec::new();
-        let _ = media.read_segment_at(*segment, 0, limits::BATCH_BYTES_MAX, &mut bytes);
-        let digest = journal::peek_records(*segment, &bytes).next().and_then(|record| txn::decode(record).ok()?.digest);
-        digest.is_some_and(|digest| digest.version == DIGEST_VERSION)
+/// Whether the directory is as the first release may leave it. That release wrote no notes, and its purge also deleted
+/// the segment that ends exactly at the only snapshot. If an epoch ended there, too, nothing joins snapshot and journal.
+pub fn may_be_purged_through(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
+    let starts_later = |segment: &SegmentId| {
+        let mut front = Vec::new();
+        media.read_segment_at(*segment, 0, limits::BLOCK_BYTES, &mut front).is_ok()
+            && journal::starts_after(*segment, &front).is_some_and(|after| after > snapshot)
     };
+    let oldest = inventory.segments.iter().find(|segment| **segment >= inventory.floor);
     inventory.snapshots == [snapshot]
         && snapshot.counter() > 0
-        && inventory.segments.iter().find(|segment| **segment >= inventory.floor).is_some_and(has_digest)
+        && media.notes().is_ok_and(|notes| notes.is_empty())
+        && oldest.is_some_and(starts_later)
 }
 
 /// The segments that need not be read, oldest first, because a later one begins at or before the snapshot. Skipping

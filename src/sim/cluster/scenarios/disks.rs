@@ -198,39 +198,85 @@ fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
     });
 }
 
-/// The segment before the first one of an epoch is gone. `is_needed`: it had a record after the member's only snapshot.
-fn lose_the_end_of_an_epoch(s: &mut Script, is_needed: bool) -> Step {
+const FILLS_A_SEGMENT: &[u8] = &[7; 40_000];
+
+/// A follower is stopped, and its segments before the present epoch are gone. `later`: a write of the epoch before, after
+/// the follower's only snapshot. `first`: the first write of the present epoch.
+fn lose_the_end_of_an_epoch(s: &mut Script, later: Option<Op>, first: Op) -> Step<usize> {
     let [leader, follower, other] = s.roles();
     s.connect_to(leader)?;
-    let fills_a_segment = [7; 40_000];
-    s.write(&fills_a_segment)?;
+    s.write(FILLS_A_SEGMENT)?;
     s.snapshot(follower)?;
-    if is_needed {
-        s.write(&fills_a_segment)?;
-    }
+    later.into_iter().try_for_each(|op| s.request(op))?;
     s.let_lead(other)?;
-    // The record of a refused write has no digest that would show the loss.
-    s.request(if is_needed { Op::Delete { path: "/none".into(), version: -1 } } else { set(b"has a digest") })?;
+    s.request(first)?;
     s.wait(200)?;
     s.stop(follower);
-    let (epoch, this) = (s.epoch(), &mut s.members[follower]);
-    for id in this.disk.segment_ids() {
-        if this.disk.segment(id).and_then(|it| starts_after(id, it)).is_some_and(|zxid| Epoch::of(zxid) < epoch) {
-            this.disk.lose_segment(id);
+    let (epoch, disk) = (s.epoch(), &mut s.members[follower].disk);
+    for id in disk.segment_ids() {
+        if disk.segment(id).and_then(|it| starts_after(id, it)).is_some_and(|zxid| Epoch::of(zxid) < epoch) {
+            disk.lose_segment(id);
         }
     }
-    this.disk.delete_snapshot(Zxid::ZERO);
-    this.lost = is_needed;
-    s.boot(follower)?;
-    s.must_agree()
+    disk.delete_snapshot(Zxid::ZERO);
+    Ok(follower)
 }
 
+/// No digest shows these losses: a refused write has none, and the znodes below /zookeeper are in none.
 #[test]
 fn the_segment_between_a_snapshot_and_a_new_epoch_is_lost() {
-    scenario(&calm(), "a new epoch hides a lost segment", Invariant(34), |s| lose_the_end_of_an_epoch(s, true));
+    let refused = Op::Delete { path: "/none".into(), version: -1 };
+    for (path, first, invariant) in [("/", refused, 34), ("/zookeeper/quota", set(b"has a digest"), 2)] {
+        scenario(&calm(), "a new epoch hides a lost segment", Invariant(invariant), |s| {
+            let later = Op::SetData { path: path.into(), data: Some(FILLS_A_SEGMENT.into()), version: -1 };
+            let follower = lose_the_end_of_an_epoch(s, Some(later), first.clone())?;
+            s.members[follower].lost = true;
+            s.boot(follower)?;
+            s.settle()?;
+            s.connect_to(follower)?;
+            s.within(1_000, 2, |s| s.request(Op::GetData { path: path.into(), watch: false }))
+        });
+    }
 }
 
 #[test]
 fn the_first_release_has_purged_the_segment_that_ends_with_the_snapshot_and_its_epoch() {
-    SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &|s: &mut Script| lose_the_end_of_an_epoch(s, false))));
+    let story = |s: &mut Script| {
+        let follower = lose_the_end_of_an_epoch(s, None, set(b"first of its epoch"))?;
+        s.members[follower].epochs.notes = [None; 2];
+        s.boot(follower)?;
+        s.settle()?;
+        s.restart(follower)?;
+        s.must_agree()
+    };
+    SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &story)));
+}
+
+#[test]
+fn a_snapshot_comes_due_in_an_epoch_without_transactions() {
+    let plan = Plan { retain_count: 1, disk_bytes: Some(100 << 20), disk_files: Some(1_000), ..calm() };
+    scenario(&plan, "a snapshot waits for the epoch's first record", Invariant(35), |s| {
+        let [leader, other] = s.roles();
+        s.connect_to(leader)?;
+        (0..5).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+        s.let_lead(other)?;
+        s.leave_files(other, 2);
+        s.until_mark("a snapshot waits for the epoch's first record")?;
+        s.plan.disk_files = plan.disk_files;
+        s.wait(1_500)?;
+        s.let_lead(leader)?;
+        s.write(b"first of a later epoch")?;
+        s.wait(500)?;
+        s.leave_files(other, 2);
+        s.until("the old files are purged", |s| s.members[other].disk.snapshot(Zxid::ZERO).is_none())?;
+        s.plan.disk_files = plan.disk_files;
+        s.wait(500)?;
+        let left = s.members[other].disk.segment_ids();
+        s.stop(other);
+        // No deleted segment comes back.
+        let disk = &mut s.members[other].disk;
+        disk.segment_ids().into_iter().filter(|id| !left.contains(id)).for_each(|id| disk.lose_segment(id));
+        s.boot(other)?;
+        s.must_agree()
+    });
 }
