@@ -12,7 +12,6 @@ use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed
 use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::{WallMs, Zxid};
-use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
 use super::machine::Machine;
@@ -160,9 +159,7 @@ impl<M: Machine> Cluster<M> {
             // The links of an abandoned attempt are no past that must stay. A copy is swept, so the product still meets them.
             let copy = MemberFiles { history: &files.history.clone(), ..files };
             let source = Source::new(&copy, reach, &bounds, WallMs(0));
-            let mut listed = earlier::list(&copy);
-            listed.retain(|_| mark("abandoned links do not count"));
-            source.drop_unneeded(&listed).and_then(|()| source.start()).ok()
+            source.drop_unneeded(&earlier::list(&copy)).and_then(|()| source.start()).ok()
         });
         past.due.remove(&member);
         past.due.extend(start.map(|(zxid, _)| (member, (succession.floor, zxid))));
