@@ -234,7 +234,11 @@ impl DiskHandler<'_> {
 
     /// As [`DiskHandler::publish`], for a lineage that has all committed transactions of the one on disk. These stay readable.
     pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
-        let earlier = self.storage.reach();
+        let mut earlier = self.storage.reach();
+        // The beginning of a truncated epoch may be noted as committed. The history must not look for records up to it.
+        if earlier.through > self.zxids.proposed && mark("the kept past ends at the truncation") {
+            earlier.through = self.zxids.proposed;
+        }
         self.publish(epoch, now, out);
         if !self.storage.is_damaged() && self.storage.snapshots.space.is_ample() && mark("the committed past is kept") {
             self.storage.succession = Some(Succession { floor: self.storage.journal.floor(), earlier: Some(earlier) });

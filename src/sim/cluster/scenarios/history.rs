@@ -201,3 +201,26 @@ fn an_abandoned_synchronization_leaves_a_link_to_a_segment_that_is_purged() {
         Ok(())
     });
 }
+
+#[test]
+fn a_whole_epoch_is_truncated_and_the_segment_after_it_is_purged() {
+    scenario(&Plan { retain_count: 1, ..calm() }, "the kept past ends at the truncation", Invariant(55), |s| {
+        let [leader, deposed] = s.roles();
+        s.connect_to(deposed)?;
+        s.write(&[7; 40_000])?; // The next record begins a segment.
+        s.let_lead(deposed)?;
+        s.isolate(deposed);
+        s.submit(create("/never", &open_acl()));
+        s.wait(200)?;
+        s.stop(deposed);
+        s.wait(5_000)?;
+        s.heal();
+        s.boot(deposed)?;
+        s.settle()?;
+        s.connect_to(leader)?;
+        (0..30).try_for_each(|_| s.write(b"several segments"))?;
+        s.snapshot(deposed)?;
+        s.wait(2_000)?;
+        s.question_the_past()
+    });
+}
