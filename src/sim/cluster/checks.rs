@@ -68,7 +68,7 @@ impl<M: Machine> Cluster<M> {
         }
         let reign = self.ledger.reigns.get(&Epoch(current));
         // A lineage that no quorum has taken over may be lost: later leaders need not have it.
-        let expected = reign.map_or(0, |reign| if reign.established { reign.ledger } else { reign.committed });
+        let expected = reign.map_or(0, |reign| if reign.established { reign.initial } else { reign.committed });
         let has_lineage = self.ledger.holds(this.durable, expected);
         if this.lost {
             // If the epoch began with an empty lineage, no data is missing. But this does not prove that the disk is

@@ -35,7 +35,7 @@ pub struct Reign {
     pub member: usize,
     pub life: u32,
     /// The last zxid of its initial lineage.
-    pub ledger: i64,
+    pub initial: i64,
     /// The last committed zxid at that moment.
     pub committed: i64,
     /// When it began, in microseconds of the simulated time.
@@ -103,7 +103,7 @@ impl Ledger {
         }
         let epoch = epoch_of(zxid);
         match (self.reigns.get(&epoch), self.roots.get(&epoch)) {
-            (Some(reign), _) => reign.ledger,
+            (Some(reign), _) => reign.initial,
             (None, Some(root)) => *root,
             (None, None) => zxid,
         }
@@ -191,7 +191,7 @@ impl Ledger {
             ));
         }
         let first_of_reign = self.reigns.get(&epoch).filter(|_| zxid as u32 == 1);
-        if let Some(reign) = first_of_reign.filter(|reign| reign.ledger != last) {
+        if let Some(reign) = first_of_reign.filter(|reign| reign.initial != last) {
             return Err(format!("{zxid:#x} is proposed behind {last:#x}, but {reign:?} (invariant 27)"));
         }
         let entry = txn::decode(body).map_err(|error| format!("{zxid:#x} cannot be read: {error}"))?;
@@ -251,17 +251,17 @@ impl Ledger {
                 false => Err(format!("two leaders of epoch {:#x}: {known:?} and {reign:?} (invariant 23)", epoch.0)),
             };
         }
-        if epoch_of(reign.ledger) >= epoch {
-            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.ledger));
+        if epoch_of(reign.initial) >= epoch {
+            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.initial));
         }
         // A leader may be late, because the others have gone on without it. It cannot know what later epochs have
         // committed.
         let committed = self.reigns.range(epoch..).map(|(_, later)| later.committed).fold(self.committed, i64::min);
-        if !self.holds(reign.ledger, committed) {
+        if !self.holds(reign.initial, committed) {
             return Err(format!(
-                "member {} leads epoch {:#x} with a ledger that ends at {:#x} and lacks {committed:#x}, which is \
+                "member {} leads epoch {:#x} with a lineage that ends at {:#x} and lacks {committed:#x}, which is \
                  committed (invariant 26)",
-                reign.member, epoch.0, reign.ledger
+                reign.member, epoch.0, reign.initial
             ));
         }
         self.reigns.insert(epoch, Reign { committed, ..reign });
@@ -281,12 +281,12 @@ impl Ledger {
         let Some(reign) = self.reigns.get(&epoch).copied() else {
             return Err(format!("epoch {:#x} is established without a NEWLEADER (invariant 28)", epoch.0));
         };
-        if !self.is_quorum(reign.ledger, reign.supporters) {
+        if !self.is_quorum(reign.initial, reign.supporters) {
             return Err(format!("{reign:?} of epoch {:#x} is established without a quorum (invariant 23)", epoch.0));
         }
         self.reigns.insert(epoch, Reign { established: true, ..reign });
-        let (ledger, who) = (reign.ledger, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
-        self.on_claim(&who, ledger)
+        let (initial, who) = (reign.initial, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
+        self.on_claim(&who, initial)
     }
 
     /// A member treats everything up to `zxid` as committed. Returns the expired sessions whose end is committed with
@@ -362,8 +362,8 @@ mod tests {
         bytes
     }
 
-    fn reign(member: usize, ledger: i64) -> Reign {
-        Reign { member, life: 1, ledger, committed: 0, since: 0, established: false, supporters: 1 << member }
+    fn reign(member: usize, initial: i64) -> Reign {
+        Reign { member, life: 1, initial, committed: 0, since: 0, established: false, supporters: 1 << member }
     }
 
     const E1: i64 = 1 << 32;

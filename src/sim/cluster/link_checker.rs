@@ -194,14 +194,14 @@ impl PeerLinkChecker {
         let reign = Reign {
             member: leader.member,
             life: leader.life,
-            ledger: ledger.place(leader.logged),
+            initial: ledger.place(leader.logged),
             committed: ledger.committed(),
             since: now,
             established: false,
             supporters: 1 << leader.member,
         };
         ledger.on_new_leader(self.epoch, reign)?;
-        let due = ledger.reigns.get(&self.epoch).map_or(0, |reign| reign.ledger);
+        let due = ledger.reigns.get(&self.epoch).map_or(0, |reign| reign.initial);
         if !ledger.holds(self.tail, due) {
             return Err(format!(
                 "it follows {:#x}, the initial history ends at {due:#x} (invariants 27, 28)",
@@ -316,8 +316,8 @@ impl PeerLinkChecker {
         if learner.current != Some(self.epoch) {
             return Err("the epoch is not on its disk (invariant 33)".into());
         }
-        if !ledger.holds(learner.durable, reign.ledger) {
-            return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.ledger));
+        if !ledger.holds(learner.durable, reign.initial) {
+            return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.initial));
         }
         if let Some(reign) = ledger.reigns.get_mut(&self.epoch) {
             reign.supporters |= 1 << learner.member;

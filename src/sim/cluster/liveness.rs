@@ -394,7 +394,7 @@ impl<M: Machine> Cluster<M> {
         }
         let mut before = epoch;
         for (epoch, reign) in self.ledger.reigns.range(epoch.next()..) {
-            if epoch_of(reign.ledger) != before || (reign.ledger as u32) < self.plan.epoch_txns_max {
+            if epoch_of(reign.initial) != before || (reign.initial as u32) < self.plan.epoch_txns_max {
                 return Err(format!(
                     "in the calm epoch {:#x} follows {:#x} without a reason: {reign:?} (invariants 25, 46)",
                     epoch.0, before.0

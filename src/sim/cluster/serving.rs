@@ -80,7 +80,7 @@ impl<M: Machine> Cluster<M> {
         let learns = self.network.wires.values().filter(|wire| wire.port == PeerPort::Quorum);
         let learns = learns.filter(|wire| wire.ends[0].member == member && wire.ends[0].open);
         let learned = learns.filter_map(|wire| wire.checker.committed_when_live()).max();
-        learned.or(leads.map(|reign| reign.ledger)).unwrap_or(0)
+        learned.or(leads.map(|reign| reign.initial)).unwrap_or(0)
     }
 
     /// Checks a member directly after its tick.

@@ -103,7 +103,7 @@ impl Member {
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
         turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.voting.tick_mesh(cx));
-        self.handle(turn, |member, cx| member.voting.tick_election(cx));
+        self.handle(turn, Member::tick_election);
         self.handle(turn, Member::tick_stalls);
         self.handle(turn, |member, cx| {
             member.tick_membership(cx);

@@ -195,3 +195,28 @@ fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch(
         s.within(1_000, 46, |s| s.write(b"on the same connection"))
     });
 }
+
+#[test]
+fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
+    scenario(
+        &Plan { votes: vec![true; 4], ..calm() },
+        "a vote for a foreign server is withdrawn",
+        Invariant(39),
+        |s| {
+            s.let_lead(3)?;
+            s.connect_to(3)?;
+            s.wait(3_000)?;
+            let epoch = s.epoch();
+            (0..2).for_each(|member| s.stop(member));
+            s.wait(12_000)?; // Member 2 votes for member 3, which is no quorum.
+            s.stop(3);
+            assert!(s.mount_foreign_disk(3));
+            // The others learn that member 3 is foreign before they see that vote.
+            (0..2).for_each(|member| s.cut(2, member));
+            [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
+            s.wait(2_000)?;
+            s.heal();
+            s.until("the three others have a leader (invariant 39)", |s| s.epoch() > epoch)
+        },
+    );
+}

@@ -83,6 +83,23 @@ impl Member {
         self.voting.look(durable.as_ref(), current, self.is_newcomer, &self.settings, cx);
     }
 
+    pub(super) fn tick_election(&mut self, cx: &mut Context<'_>) {
+        // The candidate is back with another ensemble's disk. Nobody counts votes for it, so this round could never end.
+        let is_in_vain = matches!(self.role, Role::Looking) && self.voting.mesh().is_foreign(self.voting.leader());
+        if is_in_vain
+            && cx.core.storage.files_before_next_batch == 0
+            && mark("a vote for a foreign server is withdrawn")
+        {
+            self.begin_next_round(cx);
+        }
+        self.voting.tick_election(cx);
+    }
+
+    fn begin_next_round(&mut self, cx: &mut Context<'_>) {
+        let durable = cx.core.storage.durable().filter(|_| self.may_vote);
+        self.voting.look(durable.as_ref(), self.epochs.current(), self.is_newcomer, &self.settings, cx);
+    }
+
     pub(super) fn on_mesh_effect(&mut self, effect: MeshEffect, cx: &mut Context<'_>) {
         match effect {
             MeshEffect::Dial { link, to, timeout_ms } => {
@@ -110,8 +127,7 @@ impl Member {
         let newer = self.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer.filter(|_| is_looking && cx.core.storage.files_before_next_batch == 0) {
             self.activate(&view, cx);
-            let durable = cx.core.storage.durable().filter(|_| self.may_vote);
-            self.voting.look(durable.as_ref(), self.epochs.current(), self.is_newcomer, &self.settings, cx);
+            self.begin_next_round(cx);
         }
         let expected = if from == self.voting.leader() { PeerState::Leading } else { PeerState::Following };
         if let Role::Following(following) = &mut self.role
