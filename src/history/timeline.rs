@@ -36,13 +36,13 @@ pub(crate) struct Segment {
 impl Segment {
     /// `None`: it has nothing that can be shown.
     fn read(source: &Source<'_>, id: SegmentId, reach: Reach, next: Option<&Segment>) -> Option<Segment> {
-        let bytes = source.files.open_segment(id).and_then(|file| file.length()).ok()?;
         let is_earlier = reach.floor != source.floor;
         // An abandoned synchronization leaves links behind. They do not stand in for a segment that is purged.
-        let is_purged = !is_earlier && source.files.open(Folder::Journal, &id.file_name()).is_err();
-        if is_purged && mark("an abandoned link is no segment") {
-            return None;
-        }
+        let file = match source.files.open(Folder::Journal, &id.file_name()) {
+            Err(_) if !is_earlier && mark("an abandoned link is no segment") => return None,
+            found => found.or_else(|_| source.files.open(Folder::EarlierJournal, &id.file_name())),
+        };
+        let bytes = file.and_then(|file| file.length()).ok()?;
         let saved = Index::load(source.files, reach.journal, id).filter(|index| is_final(index, reach, next));
         let mut front = saved.as_ref().map(Index::front).or_else(|| Front::read(source.files, reach.journal, id))?;
         front.time.take_if(|_| is_earlier && front.after == reach.through);
