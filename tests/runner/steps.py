@@ -63,7 +63,7 @@ STEPS = [
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
-    pytest("servers-system", SYSTEM, "system", "system debian jars39 chdb"),
+    pytest("servers-system", SYSTEM, "system", "system debian jars39 chdb installing"),
     suite("damage", SYSTEM, "python3 tests/ensemble/damage.py", "debian"),
     suite("sick", SYSTEM, "python3 tests/ensemble/sick.py", "system debian venv jars39"),
     suite("space", SYSTEM, "python3 tests/ensemble/space.py", "system debian"),
