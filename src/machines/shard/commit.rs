@@ -22,6 +22,9 @@ impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that
     /// waited for it: so they see exactly the state after their client's write (parity WA-40, W-14).
     pub(super) fn on_batch(&mut self, entries: &[Entry], now: Now, out: &mut Effects) {
+        if self.liveness.is_tick_overdue(now.mono) {
+            self.liveness.tick_lease(&mut self.clients, &self.settings, now, out);
+        }
         for (at, entry) in entries.iter().enumerate() {
             if at % PREFETCHED == 0 && entries.len() > 1 {
                 self.committed
@@ -75,7 +78,7 @@ impl Shard {
         };
         match (&answer.kind, phase) {
             (AnswerKind::Reply { .. }, Phase::Live)
-                if is_check_due && self.liveness.close_if_lease_expired(&mut self.clients, conn, now, out) => {}
+                if is_check_due && self.liveness.enforce_lease(&mut self.clients, conn, now, out) => {}
             (AnswerKind::Granted { timeout_ms, .. }, Phase::Connecting { .. })
                 if self.liveness.is_granted_late(&mut self.clients, conn, *timeout_ms, now, out) => {}
             (AnswerKind::Reply { xid, error, body }, Phase::Live) => {

@@ -60,6 +60,8 @@ pub struct Conn {
     pub phase: Phase,
     /// The connection is in `Effects::dirty`, and the driver has not taken its output yet.
     pub is_dirty: bool,
+    /// The driver gets no output until the lease is renewed. `is_dirty` is set meanwhile, so that it hears of none.
+    pub is_withheld: bool,
     /// Whether the driver reads from the socket: the last answer of `Shard::wants_input`.
     pub is_reading: bool,
     /// The connection waits for room in the whole shard (it is in `Shard::stalled`), for the Kerberos library, or for a
@@ -185,6 +187,7 @@ impl Conn {
             id,
             phase: Phase::Accepted,
             is_dirty: false,
+            is_withheld: false,
             is_reading: true,
             is_stalled: false,
             is_deferred: false,

@@ -31,9 +31,7 @@ impl Shard {
     /// Serves as much of `bytes` as possible in one pass. Returns how many bytes were used.
     pub(super) fn consume(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) -> usize {
         match self.clients.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.are_used())) {
-            Some((Phase::Live, true, _)) if self.liveness.close_if_lease_expired(&mut self.clients, conn, now, out) => {
-                0
-            }
+            Some((Phase::Live, true, _)) if self.liveness.enforce_lease(&mut self.clients, conn, now, out) => 0,
             Some((Phase::Live, _, has_extras)) => {
                 if has_extras && let Some(used) = self.continue_oversized(conn, bytes, now, out) {
                     return used;

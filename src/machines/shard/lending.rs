@@ -9,7 +9,6 @@ use std::io::IoSlice;
 use ringkeeper_wire::base::{ConnId, Now, limits};
 
 use super::clients::Clients;
-use super::conn::Conn;
 use super::long_reply::LongReply;
 use super::slices::Sliced;
 use super::{Effects, Shard, mark_dirty};
@@ -33,7 +32,7 @@ impl Shard {
     #[doc(hidden)]
     #[inline]
     pub fn is_lending(&self, conn: ConnId) -> bool {
-        self.clients.conns.get(conn).is_some_and(Conn::is_lending)
+        self.clients.conns.get(conn).is_some_and(|c| c.is_lending() && !c.is_withheld)
     }
 
     /// The output from the offset `sent` on, and then the lent reply, as much as is sent at a time.

@@ -3,13 +3,18 @@
 //! A member's shard closes each connection before its session can expire anywhere. It goes by its own clock, because
 //! the replica may be the one that stands still. [`Lease`] has the rule. The shard also counts the clients that it
 //! turns away.
+//!
+//! When a lease ends for lack of a quorum, the connection's output is withheld at first. To the client that looks like a
+//! paused server. A new lease releases the output. Otherwise the connection is closed while a third of the session's
+//! timeout is left for finding another member.
 
 use ringkeeper_state::mail::{Lease, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId};
+use ringkeeper_wire::marks::mark;
 
 use super::clients::Clients;
 use super::conn::{Conn, Phase};
-use super::{Close, Effects, Settings, Shard};
+use super::{Close, Effects, Settings, Shard, mark_dirty};
 
 /// A lease that was not renewed for so long is stale. While it is fresh, a silent client's connection ends with its
 /// session, as in ZooKeeper.
@@ -22,6 +27,10 @@ pub struct Liveness {
     touches: Touches,
     /// How many clients were turned away since the last tick.
     turned_away: u64,
+    /// The connections whose output waits for a new lease. Some may have been closed.
+    withheld: Vec<ConnId>,
+    /// Without a tick by then, this shard has been paused.
+    tick_due: Instant,
 }
 
 /// The sessions that were touched since the last report to the replica, and when.
@@ -104,9 +113,14 @@ impl ConnLease {
         self.valid_until = Lease::life(self.last_reported(lease), timeout_ms).min(by_quorum);
         now >= self.valid_until
     }
+
+    /// Until when the connection may wait for a new lease.
+    fn waits_until(&self, lease: &Lease, timeout_ms: i32) -> Instant {
+        Lease::life(self.last_reported(lease).min(lease.led), timeout_ms.min(self.opened_ms) / 3 * 2)
+    }
 }
 
-/// Whether the connection needs [`Liveness::close_if_lease_expired`] before it is served.
+/// Whether the connection needs [`Liveness::enforce_lease`] before it is served.
 #[inline]
 pub fn needs_lease_check(c: &Conn, now: Instant) -> bool {
     c.lease.as_ref().is_some_and(|conn_lease| now >= conn_lease.valid_until)
@@ -148,23 +162,30 @@ impl Liveness {
         }
     }
 
-    /// Closes the connection if its lease has expired. Returns whether it has.
+    /// If the lease has expired, withholds the output or closes the connection. Returns whether it has closed it.
     #[cold]
-    pub(super) fn close_if_lease_expired(
-        &mut self,
-        clients: &mut Clients,
-        conn: ConnId,
-        now: Now,
-        out: &mut Effects,
-    ) -> bool {
+    pub(super) fn enforce_lease(&mut self, clients: &mut Clients, conn: ConnId, now: Now, out: &mut Effects) -> bool {
         let (Some(lease), Some(c)) = (&self.lease, clients.conns.get_mut(conn)) else { return false };
         let Some(conn_lease) = &mut c.lease else { return false };
         if !conn_lease.is_expired(lease, c.timeout_ms, now.mono) {
+            if std::mem::take(&mut c.is_withheld) {
+                c.is_dirty = false;
+                mark_dirty(c, out);
+            }
+            return false;
+        }
+        let (may_wait, last_touch) = (now.mono < conn_lease.waits_until(lease, c.timeout_ms), conn_lease.touches[2]);
+        if may_wait && c.is_withheld {
+            return false;
+        }
+        // The driver may be in the middle of earlier output.
+        if may_wait && c.phase == Phase::Live && !c.has_unsent() && mark("output waits for a new lease") {
+            (c.is_withheld, c.is_dirty) = (true, true);
+            self.withheld.push(conn);
             return false;
         }
         if let Some(left_out) = clients.fault_log.allow(now.mono) {
-            let (silent_ms, no_quorum_ms) =
-                (now.mono.millis_since(conn_lease.touches[2]), now.mono.millis_since(lease.led));
+            let (silent_ms, no_quorum_ms) = (now.mono.millis_since(last_touch), now.mono.millis_since(lease.led));
             tracing::warn!(
                 code = "RK4021", peer = %c.peer, session = %c.session, silent_ms, no_quorum_ms, left_out,
                 "closing a client's connection: its session may expire without this server's knowing"
@@ -187,18 +208,30 @@ impl Liveness {
     ) -> bool {
         let Some(c) = clients.conns.get_mut(conn).filter(|c| c.lease.is_some()) else { return false };
         c.timeout_ms = timeout_ms;
-        self.close_if_lease_expired(clients, conn, now, out)
+        self.enforce_lease(clients, conn, now, out)
     }
 
     /// A lease never goes back: what was known under the last leader still holds.
-    pub(super) fn on_lease(&mut self, lease: Lease) {
+    pub(super) fn on_lease(&mut self, lease: Lease, clients: &mut Clients, now: Now, out: &mut Effects) {
         let before = self.lease.unwrap_or_default();
         self.lease = Some(Lease { reported: lease.reported.max(before.reported), led: lease.led.max(before.led) });
+        for conn in std::mem::take(&mut self.withheld) {
+            if clients.is_withheld(conn) && !self.enforce_lease(clients, conn, now, out) && clients.is_withheld(conn) {
+                self.withheld.push(conn);
+            }
+        }
     }
 
-    /// Reports the clients that were turned away. While the lease is stale, also closes connections whose lease has
-    /// expired, so that silent clients move to another member.
+    /// Watch events pass no check of the lease, so after a pause [`Liveness::tick_lease`] must come before them.
+    #[inline]
+    pub(super) fn is_tick_overdue(&self, now: Instant) -> bool {
+        now > self.tick_due
+    }
+
+    /// Reports the clients that were turned away. While the lease is stale, also enforces it on the connections of
+    /// silent clients, so that these move to another member.
     pub(super) fn tick_lease(&mut self, clients: &mut Clients, settings: &Settings, now: Now, out: &mut Effects) {
+        self.tick_due = now.mono.plus_ms(2 * Shard::TICK_MS);
         if self.turned_away > 0 {
             out.mail.push(ToReplica::TurnedAway(std::mem::take(&mut self.turned_away)));
         }
@@ -217,7 +250,7 @@ impl Liveness {
         let due: Vec<_> = clients.conns.iter().filter(has_waited).map(|c| (c.id, c.phase == Phase::Live)).collect();
         for (conn, is_live) in due {
             if is_live {
-                self.close_if_lease_expired(clients, conn, now, out);
+                self.enforce_lease(clients, conn, now, out);
             } else {
                 self.turn_away(clients, conn, out);
             }
@@ -232,9 +265,22 @@ impl Liveness {
 }
 
 impl Clients {
+    fn is_withheld(&self, conn: ConnId) -> bool {
+        self.conns.get(conn).is_some_and(|c| c.is_withheld)
+    }
+
     pub(super) fn on_opened(&mut self, conn: ConnId, timeout_ms: i32) {
         if let Some(conn_lease) = self.conns.get_mut(conn).and_then(|c| c.lease.as_mut()) {
             conn_lease.opened_ms = timeout_ms;
         }
+    }
+}
+
+#[cfg(feature = "testing")]
+impl Shard {
+    /// The output of a connection that waits for a new lease.
+    #[doc(hidden)]
+    pub fn withheld_output(&mut self, conn: ConnId) -> Option<&mut Vec<u8>> {
+        self.clients.conns.get_mut(conn).filter(|c| c.is_withheld).map(Conn::widened_output)
     }
 }

@@ -205,7 +205,7 @@ impl Shard {
         match mail {
             ToShard::Batch(entries) => self.on_batch(&entries, now, out),
             ToShard::Serve(service) => self.on_serve(service, out),
-            ToShard::Lease(lease) => self.liveness.on_lease(lease),
+            ToShard::Lease(lease) => self.liveness.on_lease(lease, &mut self.clients, now, out),
             ToShard::Opened { conn, timeout_ms } => self.clients.on_opened(conn, timeout_ms),
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
             // Clients have stayed through a cut of the lineage, so the new tree is equal to the old one.
@@ -302,7 +302,7 @@ impl Shard {
     /// The driver has sent some output. If the connection was paused because of it, it may be read again
     /// (`Effects::resume`).
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
-        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let Some(c) = self.clients.conns.get_mut(conn).filter(|c| !c.is_withheld) else { return };
         c.last_active = now.mono;
         if let Some(wide) = c.extras.wide() {
             wide.on_sent(c.output.len());

@@ -209,10 +209,14 @@ impl<M: Machine> Cluster<M> {
             connections.iter_mut().filter(|(_, connection)| of_shard(connection))
         {
             let conn = link.checker.conn;
-            let output = server.shards[shard].output(conn);
-            let checked_bytes = link.checker.checked_bytes;
+            // Withheld output is checked when it is made, but the client believes nothing of it yet.
+            let (output, is_withheld) = match server.shards[shard].withheld_output(conn) {
+                Some(output) => (output, true),
+                None => (server.shards[shard].output(conn), false),
+            };
+            let (checked_bytes, has_output) = (link.checker.checked_bytes, !output.is_empty());
             if output.len() > checked_bytes {
-                if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 {
+                if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 && !is_withheld {
                     return Err(format!("link {id}: output that nobody was told of"));
                 }
                 if swaps && !link.checker.hostile && link.checker.phase == ConnPhase::Live {
@@ -225,10 +229,7 @@ impl<M: Machine> Cluster<M> {
                 summary.replies += link.checker.replies - replies;
                 summary.events += link.checker.events - events;
                 summary.linearizable_reads += std::mem::take(&mut link.checker.linearizable_reads);
-                belief.on_answer(link.checker.answered);
-                verdict
-                    .and_then(|()| expiries.check_answer(&link.checker, belief))
-                    .map_err(|why| format!("link {id} at member {member}: {why}"))?;
+                verdict.map_err(|why| format!("link {id} at member {member}: {why}"))?;
                 if was_handshake && link.checker.session != 0 {
                     expiry.on_welcome(link.checker.session, member, *now);
                     expiry.on_timeout_granted(link.checker.session, link.checker.timeout_ms);
@@ -240,6 +241,12 @@ impl<M: Machine> Cluster<M> {
                             && mark("an abandoned handshake is granted");
                     }
                 }
+            }
+            if has_output && !is_withheld {
+                belief.on_answer(link.checker.answered);
+                expiries
+                    .check_answer(&link.checker, belief)
+                    .map_err(|why| format!("link {id} at member {member}: {why}"))?;
             }
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
                 continue; // Its watches have ended with it.

@@ -85,11 +85,12 @@ impl Clients {
         if c.phase == Phase::Closing {
             return;
         }
+        let abort = abort || c.is_withheld && c.has_unsent();
         if !abort {
             self.copy_last_reply(conn, out);
         }
         self.forget(conn, out);
-        out.close.push(close);
+        out.close.push(Close { conn, abort });
         if abort || self.conns.get(conn).is_some_and(|c| c.output.is_empty()) {
             self.conns.free(conn);
         }

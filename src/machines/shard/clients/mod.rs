@@ -96,11 +96,11 @@ impl Clients {
     #[inline]
     pub fn output(&mut self, conn: ConnId) -> &mut Vec<u8> {
         match self.conns.get_mut(conn) {
-            Some(c) => {
+            Some(c) if !c.is_withheld => {
                 c.is_dirty = false;
                 if c.extras.are_used() { c.widened_output() } else { &mut c.output }
             }
-            None => {
+            _ => {
                 self.no_output.clear();
                 &mut self.no_output
             }

@@ -34,7 +34,13 @@ fn without_news_of_a_quorum_a_third_of_the_timeout_is_served() {
     rig.tick();
     assert!(is_answered(&mut rig, busy) && !rig.is_closed(idle));
     rig.pass_ms(100);
-    assert!(!is_answered(&mut rig, busy) && rig.is_closed(busy), "before any tick");
+    assert!(!is_answered(&mut rig, busy), "before any tick");
+    rig.pass_ms(3_100);
+    rig.tick();
+    assert!(rig.out.close.is_empty());
+    rig.pass_ms(100);
+    assert!(!is_answered(&mut rig, busy));
+    assert_eq!(rig.out.close, [crate::shard::Close { conn: busy, abort: true }], "a third of the timeout is left");
     rig.tick();
     assert!(rig.is_closed(idle), "it need not speak to be told");
 }
@@ -134,5 +140,35 @@ fn an_expired_lease_resets_a_client_that_has_read_half_of_a_lent_reply() {
     rig.shard.on_lent_sent(conn, 35_000, rig.now);
     rig.pass_ms(3_300);
     rig.tick();
+    assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
+}
+
+#[test]
+fn replies_and_events_wait_for_a_new_lease() {
+    let mut rig = member();
+    rig.commit(&create("/a", b""));
+    rig.commit(&create("/long", &[0; 70_000]));
+    let [watcher, reader] = [(); 2].map(|()| rig.connect());
+    rig.shard.allow_lending(reader);
+    rig.send(watcher, &get_data(1, "/a", true));
+    rig.output(watcher);
+    rig.out.dirty.clear();
+    rig.pass_ms(5_000);
+    rig.commit(&set_data("/a", b"new", 1));
+    rig.send(reader, &get_data(1, "/long", false));
+    assert!(rig.output(watcher).is_empty() && rig.output(reader).is_empty() && !rig.shard.is_lending(reader));
+    assert!(rig.out.dirty.is_empty());
+    renew(&mut rig);
+    assert_eq!(rig.out.dirty, [watcher, reader]);
+    assert!(!rig.output(watcher).is_empty() && rig.shard.is_lending(reader) && rig.out.close.is_empty());
+}
+
+#[test]
+fn withheld_output_does_not_leave_with_a_closed_connection() {
+    let mut rig = member();
+    let conn = rig.connect();
+    rig.pass_ms(4_000);
+    rig.send(conn, &ping());
+    rig.serve(Service::Nobody);
     assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
 }

@@ -61,6 +61,35 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
 }
 
 #[test]
+fn a_deposed_leader_reloads_a_large_tree_for_longer_than_its_lease() {
+    scenario(&calm(), "output waits for a new lease", Invariant(62), |s| {
+        let [leader] = s.roles();
+        s.connect_for(leader, 10_000)?;
+        s.wait(200)?;
+        s.plan.reload_us = Some(3_000_000);
+        s.isolate(leader);
+        s.submit(set(b"never committed"));
+        s.wait(1_000)?;
+        s.heal_at_once();
+        s.wait(4_500)?;
+        s.within(1_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+#[test]
+fn a_hiccup_lasts_half_of_a_session_timeout() {
+    for (hiccup, victims) in
+        [Hiccup::Pause, Hiccup::Cut].into_iter().flat_map(|it| [0..1, 1..2, 0..3].map(|of| (it, of)))
+    {
+        scenario(&calm(), "output waits for a new lease", Invariant(62), |s| {
+            let members = &s.roles::<3>()[victims.clone()];
+            s.connect_for(members[0], 10_000)?;
+            s.must_ride_out(hiccup, members, 5_000_000)
+        });
+    }
+}
+
+#[test]
 fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
     let plan = Plan { local_sessions: true, ..calm() };
     scenario(&plan, "a cut upgrade is repeated", Invariant(62), |s| {
