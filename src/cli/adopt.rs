@@ -2,13 +2,14 @@
 //! itself.
 
 use std::fs;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringkeeper_config::{Config, Machine, Request, Role, jvm};
 use ringkeeper_convert::Holdings;
 use ringkeeper_sys::layout::is_same_directory;
-use ringkeeper_wire::base::saved;
+use ringkeeper_wire::base::{PeerAddress, saved};
 
 use super::check::{self, Findings};
 use super::health::from_here;
@@ -163,10 +164,21 @@ fn order(config: &Config) -> Vec<String> {
     steps.iter().chain([&back]).map(|step| (*step).to_owned()).collect()
 }
 
+/// A certificate names the host as the other members know it, and seldom the loopback address.
+fn own_client_address(config: &Config) -> Option<String> {
+    let host = config.ensemble.as_ref().map(|ensemble| ensemble.own.addresses[0].host.clone());
+    let host = host.filter(|host| !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
+    match (config.client.client_addr, config.client.secure.addr, host) {
+        (None, Some(secure), Some(host)) if secure.ip().is_unspecified() => {
+            Some(PeerAddress { host, port: secure.port() }.to_string())
+        }
+        (plain, secure, _) => plain.or(secure).map(|port| from_here(port).to_string()),
+    }
+}
+
 /// The variables that `adopt.sh` needs.
 fn variables(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> String {
     let path = |path: &Path| absolute(path).display().to_string();
-    let port = config.client.client_addr.or(config.client.secure.addr);
     let variables = [
         ("apache_unit", args.unit.clone()),
         ("apache_cfg", path(zoo_cfg)),
@@ -178,7 +190,7 @@ fn variables(config: &Config, zoo_cfg: &Path, args: &AdoptArgs) -> String {
         ("can_be_spared", can_be_spared(config).to_string()),
         ("import_option", if config.journal.trust_empty { "--trust-empty" } else { "" }.to_owned()),
         ("owner", args.owner.clone()),
-        ("server", port.map(|port| from_here(port).to_string()).unwrap_or_default()),
+        ("server", own_client_address(config).unwrap_or_default()),
     ];
     variables.map(|(name, value)| format!("{name}='{}'\n", value.replace('\'', r"'\''"))).concat()
 }

@@ -70,6 +70,7 @@ pub struct Draft {
     pub member_settings: Vec<Setting>,
     pub dynamic_config_file: Option<Setting>,
     pub own_line: Option<Setting>,
+    pub has_peer_type: bool,
     pub members: MemberLines,
     /// The keys whose values were wrong.
     pub failed: Vec<String>,
@@ -111,6 +112,7 @@ impl Draft {
             member_settings: Vec::new(),
             dynamic_config_file: None,
             own_line: None,
+            has_peer_type: false,
             members: MemberLines::default(),
             failed: Vec::new(),
             follows_secret: false,

@@ -95,7 +95,7 @@ fn resolve_ensemble(draft: &mut Draft, version: i64, outside: &dyn Outside) -> R
             "add it, or correct myid",
         );
     };
-    if own.role != draft.config.quorum.peer_type && version == 0 {
+    if draft.has_peer_type && own.role != draft.config.quorum.peer_type && version == 0 {
         let role = if own.role == Role::Observer { "an observer" } else { "a participant" };
         draft.warn(
             &own.place,

@@ -136,6 +136,7 @@ pub(super) fn dynamic_config_file(draft: &mut Draft, setting: &Setting) -> Confi
 }
 
 pub(super) fn peer_type(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    draft.has_peer_type = true;
     draft.config.quorum.peer_type =
         Role::parse(&setting.value).ok_or_else(|| setting.wrong("is not a role", "write participant or observer"))?;
     Ok(())
