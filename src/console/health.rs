@@ -53,10 +53,13 @@ const CHECKS: &[Check] = &[
     ("Readiness", Level::Bad, ready, "RingkeeperNoLeader", "Start the voters that are down, and check the network between them."),
     ("Quorum", Level::Warning, quorum, "RingkeeperQuorumAtRisk", "Stop no member. Bring back the one that is missing, or add a voter."),
     ("Members", Level::Warning, members, "RingkeeperMemberBehind", "Look at that member's log, its disk and its network."),
+    ("Flapping", Level::Bad, flapping, "RingkeeperMemberRestarts", "Look for crashes in that member's log, and check its network."),
     ("Elections", Level::Warning, elections, "RingkeeperFrequentElections", "The page Ensemble has the cause of each."),
     ("Disk sync", Level::Warning, sync, "RingkeeperSlowDisk", "Every write waits for it. Give dataLogDir a disk of its own."),
+    ("Slow disk", Level::Bad, slow_disk, "RingkeeperSlowDisk", "Check what else writes to the disk of dataLogDir."),
     ("Disk space", Level::Bad, space, "RingkeeperDiskFillsUp", "Set autopurge.purgeInterval, or free disk space."),
     ("Memory", Level::Warning, memory, "RingkeeperTreeFillsUp", "Delete znodes, or give every member more memory."),
+    ("Full tree", Level::Bad, full_tree, "RingkeeperTreeIsFull", "Delete znodes, or raise ringkeeper.treeMemoryMb."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
@@ -64,10 +67,16 @@ const CHECKS: &[Check] = &[
     ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
 
+const SLOW_SYNC_MS: f64 = 100.0;
+
 const MEMBER_DOWN: (&str, &str) =
     ("RingkeeperMemberDown", "Start it. If it has ended by itself, the last line of its log says why.");
 
 impl Observations<'_> {
+    fn gauge(&self, name: &str) -> Option<i64> {
+        self.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1)
+    }
+
     fn last_minutes(&self, minutes: i64) -> &[Point] {
         &self.points[self.points.partition_point(|it| it.at < self.report.replica.now_wall.0 - minutes * 60_000)..]
     }
@@ -96,6 +105,12 @@ fn members(observed: &Observations<'_>) -> Verdict {
     Some(if troubles.is_empty() { (false, "all are in step with the leader".to_owned()) } else { (true, troubles) })
 }
 
+fn flapping(observed: &Observations<'_>) -> Verdict {
+    let members = &observed.report.replica.member.as_ref()?.flapping_learners;
+    let each = Vec::from_iter(members.iter().map(|id| format!("member {id} keeps leaving and rejoining")));
+    (!each.is_empty()).then(|| (true, each.join("; ")))
+}
+
 fn elections(observed: &Observations<'_>) -> Verdict {
     let replica = &observed.report.replica;
     let count =
@@ -105,7 +120,15 @@ fn elections(observed: &Observations<'_>) -> Verdict {
 
 fn sync(observed: &Observations<'_>) -> Verdict {
     let worst = observed.last_minutes(10).iter().filter_map(|it| it.sync_ms).max_by(f64::total_cmp)?;
-    Some((worst > 100.0, format!("worst mean in ten minutes: {worst:.0} ms")))
+    Some((worst > SLOW_SYNC_MS, format!("worst mean in ten minutes: {worst:.0} ms")))
+}
+
+/// Unlike [`sync`], this ends with the first sample of a healthy disk.
+fn slow_disk(observed: &Observations<'_>) -> Verdict {
+    let syncs = observed.last_minutes(1).iter().rev().filter_map(|it| Some((it.at, it.sync_ms?)));
+    let mut slow = syncs.take_while(|(_, ms)| *ms > SLOW_SYNC_MS);
+    let (last, ms) = slow.next()?;
+    slow.any(|(at, _)| last - at >= 20_000).then(|| (true, format!("syncs keep taking about {ms:.0} ms")))
 }
 
 /// A short trend says little: the journal grows by whole segments.
@@ -128,9 +151,17 @@ fn sessions(observed: &Observations<'_>) -> Verdict {
 }
 
 fn memory(observed: &Observations<'_>) -> Verdict {
-    let gauge = |name| observed.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1);
-    let (bytes, limit) = (gauge("tree_memory")?, gauge("tree_memory_limit").filter(|limit| *limit > 0)?);
+    let (bytes, limit) =
+        (observed.gauge("tree_memory")?, observed.gauge("tree_memory_limit").filter(|limit| *limit > 0)?);
     Some((bytes > limit / 5 * 4, format!("the tree takes {} of {} MiB", bytes >> 20, limit >> 20)))
+}
+
+/// Writes were rejected, and a value of the usual `jute.maxbuffer` would still be.
+fn full_tree(observed: &Observations<'_>) -> Verdict {
+    let (is_nearly_full, detail) = memory(observed)?;
+    let free = observed.gauge("tree_memory_limit")? - observed.gauge("tree_memory")?;
+    (is_nearly_full && free < 1 << 20 && observed.gauge("tree_writes_refused")? > 0)
+        .then(|| (true, format!("{detail}, and writes that grow it are rejected")))
 }
 
 fn digests(observed: &Observations<'_>) -> Verdict {
@@ -291,6 +322,30 @@ mod tests {
         for (.., alert, _) in CHECKS {
             assert!(rules.contains(&format!("alert: {alert}\n")), "{alert}");
         }
+    }
+
+    #[test]
+    fn a_trouble_is_bad_only_while_it_lasts() {
+        let bad = |syncs_ms: [f64; 4], tree_kib: i64, refused| {
+            let mut points = [Point::default(); 4];
+            for (step, point) in points.iter_mut().enumerate() {
+                (point.at, point.sync_ms) = (10_000 * step as i64, Some(syncs_ms[step]));
+            }
+            let mut report = Report::default();
+            report.replica.now_wall = WallMs(30_000);
+            let gauges = [
+                ("tree_memory", tree_kib << 10),
+                ("tree_memory_limit", 100_000 << 10),
+                ("tree_writes_refused", refused),
+            ];
+            Arc::make_mut(&mut report.replica.host).gauges.extend(gauges);
+            let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: None };
+            let found = findings(&Observations { report: &ensemble.report, ensemble: &ensemble, points: &points });
+            found.iter().filter(|it| it.level == Level::Bad).map(|it| it.title).collect::<Vec<_>>()
+        };
+        assert_eq!(bad([1.0, 900.0, 900.0, 900.0], 99_900, 1), ["Slow disk", "Full tree"]);
+        assert!(bad([1.0, 1.0, 900.0, 900.0], 99_900, 0).is_empty(), "not yet");
+        assert!(bad([900.0, 900.0, 900.0, 1.0], 95_000, 1).is_empty(), "no longer");
     }
 
     #[test]

@@ -285,3 +285,18 @@ tests:
             exp_annotations:
               summary: "bad1 would fail its next TLS handshake with a member, or cannot load a changed store. Cause: CN=zk1 is rejected."
               runbook: ringkeeper help RingkeeperCertificateRejected
+
+  - interval: 1m
+    input_series:
+      - {series: 'uptime{job="bad", instance="bad1"}', values: "9 1 9 1 9 1 9 1+60000x60"}
+      - {series: 'uptime{job="good", instance="good1"}', values: "9 1 9 1 9 1+60000x60"}
+      - {series: 'uptime{job="foreign", instance="foreign1"}', values: "9 1 9 1 9 1 9 1+60000x60"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x200"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x200"}
+    alert_rule_test:
+      - alertname: RingkeeperMemberRestarts
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "bad1 has restarted more than three times in 30 minutes.", runbook: ringkeeper help RingkeeperMemberRestarts}
+      - {alertname: RingkeeperMemberRestarts, eval_time: 40m, exp_alerts: []}

@@ -24,6 +24,15 @@ groups:
           summary: "{{ $labels.instance }} does not answer scrapes."
           runbook: ringkeeper help RingkeeperMemberDown
 
+      - alert: RingkeeperMemberRestarts
+        # A member in a crash loop is never down for long enough to fire the alerts around this one.
+        expr: resets(uptime[30m]) > 3 and on (job, namespace, instance) last_over_time(ringkeeper_info[30m])
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has restarted more than three times in 30 minutes."
+          runbook: ringkeeper help RingkeeperMemberRestarts
+
       - alert: RingkeeperQuorumAtRisk
         expr: ringkeeper_quorum_at_risk == 1 and quorum_size > 1
         for: 5m

@@ -82,6 +82,7 @@ impl Member {
         MemberReport {
             no_quorum_reason,
             voters_without_data: self.settings.view.voters().filter(lacks_data).collect(),
+            flapping_learners: self.diagnostics.rejoins.flapping(now.mono),
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,

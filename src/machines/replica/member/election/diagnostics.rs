@@ -12,6 +12,7 @@ use super::stalls::DiskStalls;
 use super::voting::Voting;
 use crate::replica::EnsembleSettings;
 use crate::replica::member::events::Context;
+use crate::replica::member::leader::rejoins::Rejoins;
 use crate::replica::member::role::Role;
 
 const WARN_EVERY_MS: u64 = 5_000;
@@ -26,6 +27,7 @@ const RESTORED: &str = "a backup was restored";
 
 #[derive(Default)]
 pub struct Diagnostics {
+    pub rejoins: Rejoins,
     timeline: Timeline,
     /// When this server last had a role, or started.
     idle_since: Instant,
@@ -58,6 +60,7 @@ impl Diagnostics {
 
     pub fn on_role_ended(&mut self, now: Instant) {
         self.idle_since = now;
+        self.rejoins = Rejoins::default();
     }
 
     pub fn on_restored(&mut self, now: Now) {

@@ -5,6 +5,7 @@
 
 pub mod after_pause;
 pub mod learner_sync;
+pub mod rejoins;
 
 use std::net::IpAddr;
 
@@ -186,6 +187,9 @@ impl Member {
             }
             MasterEffect::Sync { link, server, peer: learner_last } => {
                 tracing::info!(%server, zxid = %learner_last, "learner synchronizes");
+                if self.settings.view.members.contains_key(&server) {
+                    self.diagnostics.rejoins.on_joined(server, cx.now.mono);
+                }
                 if self.orders() && self.role.learners().holds_clients(link) {
                     let homes = self.role.learners().homes();
                     cx.core.sessions.table.unlink(|old| homes.get(&old).copied().filter(|home| *home == server));

@@ -1,0 +1,47 @@
+//! Learners that keep rejoining their leader, as in a crash loop. Each looks healthy between two crashes.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringkeeper_wire::base::{Instant, ServerId};
+
+const JOINS: usize = 5;
+const WITHIN_MS: u64 = 300_000;
+
+/// The last joins of each member in this epoch, oldest first.
+#[derive(Default)]
+pub struct Rejoins(BTreeMap<ServerId, VecDeque<Instant>>);
+
+impl Rejoins {
+    pub fn on_joined(&mut self, member: ServerId, now: Instant) {
+        let joins = self.0.entry(member).or_default();
+        joins.push_back(now);
+        joins.drain(..joins.len().saturating_sub(JOINS));
+    }
+
+    /// A member stops flapping when it has stayed for twice the mean time between its joins.
+    pub fn flapping(&self, now: Instant) -> Vec<ServerId> {
+        let flaps = |joins: &VecDeque<Instant>| {
+            joins.get(JOINS - 1).is_some_and(|last| {
+                let span_ms = last.millis_since(joins[0]);
+                span_ms <= WITHIN_MS && now.millis_since(*last) < 2 * span_ms / (JOINS as u64 - 1)
+            })
+        };
+        self.0.iter().filter(|(_, joins)| flaps(joins)).map(|(member, _)| *member).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_flaps_from_its_fifth_quick_join_until_it_stays() {
+        let flaps = |joins: u64, every_s: u64, stayed_s: u64| {
+            let (mut rejoins, at) = (Rejoins::default(), |seconds| Instant(0).plus_ms(1000 * seconds));
+            (1..=joins).for_each(|join| rejoins.on_joined(ServerId(2), at(join * every_s)));
+            rejoins.flapping(at(joins * every_s + stayed_s)) == [ServerId(2)]
+        };
+        assert!(flaps(5, 10, 0) && flaps(100, 10, 19) && flaps(5, 75, 100));
+        assert!(!flaps(4, 10, 0) && !flaps(100, 10, 20) && !flaps(100, 76, 0));
+    }
+}
