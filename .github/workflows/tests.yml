@@ -22,6 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
+          fetch-depth: 0 # The rehearsal builds the last release.
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
       - uses: actions/cache@v4

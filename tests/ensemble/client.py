@@ -49,13 +49,16 @@ class Client:
 
     # ---- connection
 
+    def dial(self, address):
+        return socket.create_connection(address, timeout=self.patience)
+
     def connect(self, address, seconds=60.0, retry=True):
         """Begins or takes up the session at `address`; retries while the server is not ready."""
         self.drop()
         deadline = time.monotonic() + seconds
         while True:
             try:
-                self.link = socket.create_connection(address, timeout=self.patience)
+                self.link = self.dial(address)
                 self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 self.pending = b""
                 self.link.sendall(wire.frame(wire.connect_request(self.timeout_ms, self.session, self.password, self.last_zxid,

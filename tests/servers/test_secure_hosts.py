@@ -51,7 +51,7 @@ def steps() -> list[Command]:
 def test_the_pages_work_from_the_operators_host(tmp_path: Path) -> None:
     if os.geteuid() or not namespaces.are_allowed():
         pytest.skip("it needs root, and a machine that allows namespaces")
-    script, commands = ["set -eo pipefail", "umask 022", f". {HERE}/four_hosts.sh"], steps()
+    script, commands = ["set -eo pipefail", "umask 022", f". {servers.LIB}/hosts.sh"], steps()
     for number, step in enumerate(commands):
         text = f"if {step.text}; then exit 1; fi" if step.fails else step.text
         script.append(f"{{ {text}\n}} >{tmp_path}/{number}.out 2>&1\n: >{tmp_path}/{number}.done")

@@ -7,15 +7,8 @@
 # The way back to disk format 1 is tried with release 0.1, or with $RINGKEEPER_0_1_BIN.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-binary_of() {
-    local old=$PWD/target/release-$1
-    mkdir -p "$old"
-    git archive "$1" | tar -x -C "$old"
-    cargo build --profile checked --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target" &&
-        echo "$old/target/checked/ringkeeper"
-}
-RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(binary_of 82e9a5e3)}
-first=${RINGKEEPER_0_1_BIN:-$(binary_of 20175c0)}
+RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(tests/lib/release.sh 82e9a5e3)}
+first=${RINGKEEPER_0_1_BIN:-$(tests/lib/release.sh 20175c0)}
 if [ -z "${RINGKEEPER_BIN:-}" ]; then
     cargo build --release --locked
     RINGKEEPER_BIN=$PWD/target/release/ringkeeper

@@ -1,0 +1,9 @@
+#!/usr/bin/env bash
+# tests/lib/release.sh COMMIT: builds that release from git, and prints the path of its binary.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+old=$PWD/target/release-$1
+mkdir -p "$old"
+git archive "$1" | tar -x -C "$old"
+cargo build --profile checked --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target"
+echo "$old/target/checked/ringkeeper"
