@@ -77,6 +77,28 @@ fn a_deposed_leader_reloads_a_large_tree_for_longer_than_its_lease() {
 }
 
 #[test]
+fn a_client_tries_a_partitioned_member_before_it_finds_a_healthy_one() {
+    // Before and after that member has noticed the partition.
+    for delay_ms in [10, 1_200] {
+        scenario(&calm(), "an abandoned handshake is dropped", Invariant(62), |s| {
+            let [leader, partitioned, healthy] = s.roles();
+            s.connect_to(leader)?;
+            s.wait(3_000)?;
+            s.isolate(partitioned);
+            s.wait(delay_ms)?;
+            s.call(partitioned, 40_000)?;
+            s.wait(2_000)?;
+            s.connect_to(healthy)?;
+            // Otherwise TCP would deliver the handshake that is already on its way.
+            s.stop(leader);
+            s.heal_at_once();
+            s.wait(2_000)?;
+            s.within(1_000, 62, |s| s.write(b"on the same connection"))
+        });
+    }
+}
+
+#[test]
 fn a_hiccup_lasts_half_of_a_session_timeout() {
     for (hiccup, victims) in
         [Hiccup::Pause, Hiccup::Cut].into_iter().flat_map(|it| [0..1, 1..2, 0..3].map(|of| (it, of)))

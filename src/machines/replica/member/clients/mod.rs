@@ -16,6 +16,7 @@
 //!
 //! Source: ZK: ReadOnlyZooKeeperServer, QuorumPeer.run.
 
+pub mod abandoned;
 pub mod barriers;
 pub mod election_hold;
 pub mod grants;
@@ -23,6 +24,7 @@ pub mod leases;
 pub mod sessions;
 mod shutdown;
 
+use abandoned::Abandoned;
 use bytes::Bytes;
 use election_hold::Doubt;
 use ringkeeper_state::mail::metrics::Extra;
@@ -78,6 +80,13 @@ impl Member {
                 let gathered = cx.core.telemetry.on_surveyed(ticket, shard, *report);
                 self.answer_survey(gathered, cx);
             }
+        }
+    }
+
+    pub(super) fn route_held_mail(&mut self, held: Vec<ToReplica>, cx: &mut Context<'_>) {
+        let abandoned = Abandoned::among(&held);
+        for mail in held.into_iter().filter(|mail| !abandoned.has_handshake(mail)) {
+            self.route_mail(mail, cx);
         }
     }
 
@@ -378,6 +387,7 @@ impl Member {
             return;
         }
         let held = self.election_hold.finish(cx.now.mono);
+        self.forwarding.drop_handshakes(&Abandoned::among(&held));
         cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
         self.election_hold.disconnect_doubtful(Doubt::Unknown, cx);
         self.forwarding.drop_orphans(&self.clients, cx);
@@ -390,9 +400,7 @@ impl Member {
             }
             self.barriers.ask_again(&mut self.role, &mut self.forwarding, cx);
         }
-        for mail in held {
-            self.route_mail(mail, cx);
-        }
+        self.route_held_mail(held, cx);
     }
 
     /// This server leads now, and orders a request that it has sent to the last leader.

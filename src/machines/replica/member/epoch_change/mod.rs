@@ -142,9 +142,7 @@ impl Member {
                 role => self.barriers.ask_again(role, &mut self.forwarding, cx),
             }
         }
-        for mail in held {
-            self.route_mail(mail, cx);
-        }
+        self.route_held_mail(held, cx);
     }
 }
 

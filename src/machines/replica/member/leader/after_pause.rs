@@ -7,6 +7,7 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::MasterEffect;
 
 use crate::replica::member::Member;
+use crate::replica::member::clients::abandoned::Abandoned;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
@@ -36,8 +37,13 @@ impl Member {
         if self.may_be_replaced(cx.now.mono) {
             return;
         }
+        let abandoned = Abandoned::among(self.deferred.iter().filter_map(|request| match request {
+            Deferred::Mail(mail) => Some(mail),
+            Deferred::Forwarded(..) => None,
+        }));
         for request in std::mem::take(&mut self.deferred) {
             match request {
+                Deferred::Mail(mail) if abandoned.has_handshake(&mail) => {}
                 Deferred::Mail(mail) => self.route_mail(mail, cx),
                 Deferred::Forwarded(link, effect) if self.leads() && self.role.learners().has(link) => {
                     self.on_master_effect(effect, cx)

@@ -28,6 +28,7 @@ use ringkeeper_zab::{Learner, LearnerEffect};
 use super::following::Following;
 use super::matching::may_have_caused;
 use crate::replica::core::{Core, MOVE_XID, sync_echo};
+use crate::replica::member::clients::abandoned::Abandoned;
 use crate::replica::member::clients::grants::Grants;
 use crate::replica::member::clients::sessions::Clients;
 use crate::replica::member::epoch_change::homes::reclaim_session;
@@ -664,8 +665,17 @@ impl Forwarding {
     /// The links of this server's observers end: nobody waits for those answers any more.
     pub fn forget_observers(&mut self) {
         self.syncs.retain(|sent| !matches!(sent.pending, PendingSync::Observer(_)));
+        self.drop_revalidations(|requester| matches!(requester, Requester::Observer(_)));
+    }
+
+    /// Only between two links to a leader, when no answer is on its way.
+    pub fn drop_handshakes(&mut self, abandoned: &Abandoned) {
+        self.drop_revalidations(|requester| matches!(requester, Requester::Client(origin) if abandoned.has(origin)));
+    }
+
+    fn drop_revalidations(&mut self, is_dropped: impl Fn(Requester) -> bool) {
         for waiting in self.revalidations.values_mut() {
-            waiting.retain(|sent| !matches!(sent.pending.requester, Requester::Observer(_)));
+            waiting.retain(|sent| !is_dropped(sent.pending.requester));
         }
         self.revalidations.retain(|_, waiting| !waiting.is_empty());
     }
