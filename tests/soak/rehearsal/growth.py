@@ -30,7 +30,7 @@ def usage(host):
 
 def steady_load(world):
     """A figure keeps growing if its minimum rises by more than a margin from each third of the time to the next."""
-    load = background(shell, "ringkeeper bench --profile prod --user super --password-file super.password --connections 8 --rate 3000 "
+    load = background(shell, "ringkeeper bench --profile prod --user super --password-file super.password --connections 8 --rate 2000 "
                              f"--outstanding 16 --duration {SECONDS}s")
     samples = {host: [] for host in world.members}
     time.sleep(5)

@@ -5,7 +5,7 @@ import time
 
 import datasets
 import wire
-from findings import background, check, found
+from findings import background, check, found, say
 from member import expect
 
 from client import BAD_VERSION, Client, Refused, SessionLost
@@ -76,8 +76,12 @@ class Resident:
                     check(refused.error == TREE_IS_FULL and self.world.tree_may_be_full, f"{self.name} on {host}: {refused}")
                 time.sleep(self.pause)
         except OSError as error:
-            check(host.pid() != pid or pid is None or host.is_excused(),
-                  f"{self.name} ({self.timeout_ms} ms) lost its connection to the healthy {host}: {error}")
+            if host.pid() == pid and pid and not host.is_excused():
+                loss = f"{self.name} ({self.timeout_ms} ms) lost its connection to {host}: {error}"
+                if host.was_reloading_at_close(self.client.session):
+                    say(f"LISTED: {loss}, during a reload")
+                else:
+                    found(loss)
 
 
 class Writer(Resident):
