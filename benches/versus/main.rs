@@ -7,7 +7,7 @@
 //!     cargo bench --bench versus -- --ensemble        three servers against three; half an hour
 //!     cargo bench --bench versus -- --tls             clients that speak TLS
 //!     cargo bench --bench versus -- --whole           all three parts, one after the other
-//!     cargo bench --bench versus -- --scoreboard      applications, goals, latency, two cores; half an hour
+//!     cargo bench --bench versus -- --scoreboard      applications, one server, latency, two cores; half an hour
 //!     cargo bench --bench versus -- --only ringkeeper --before PATH      this build against an earlier binary
 //!
 //! The server under test is alone on its processor (`--server-cpu`), the generator (`ringkeeper bench`)
@@ -28,7 +28,7 @@
 //!     single      memory, restarts, sessions, watchers
 //!     tails       the slowest requests while something else goes on
 //!     tls         throughput, handshakes and memory with TLS
-//!     scoreboard  the figures that have goals
+//!     scoreboard  the published figures
 //!     machine     what this was measured on
 //!     table       the tables
 

@@ -71,7 +71,7 @@ pub struct Options {
     /// One against one, three against three, then TLS: every figure there is
     #[arg(long, conflicts_with_all = ["ensemble", "tls", "rows", "only"])]
     pub whole: bool,
-    /// The goals of one server, three members beside Apache 3.9, latency against load, and a write across two cores
+    /// One server, three members beside Apache 3.9, latency against load, and a write across two cores
     #[arg(long, conflicts_with_all = ["ensemble", "tls", "whole", "rows", "only"])]
     pub scoreboard: bool,
     /// Rows to measure: {reads|mixed|writes}-CONNECTIONSxOUTSTANDING, of single servers with -spin for the latency profile, of

@@ -1,4 +1,4 @@
-//! The loads of real applications and the 10:1 load on three members of either server, each at two sizes.
+//! The loads of real applications on three members of either server, each at two sizes.
 
 use super::members::{APACHE, Members};
 use super::rounds::{Failures, Pace, RATE, Series};
@@ -10,17 +10,8 @@ use crate::{generator, table};
 
 /// The pointer to the microseconds of CPU time that all members spend on an operation.
 const CPU: &str = "/server_cpu_s_per_million";
-const MIXED: &str = "10:1";
-/// Those with large trees come last, so that no other load pays for their snapshots.
-const LOADS: [&str; 5] = ["discovery", "watches", "lock", MIXED, "tables"];
-
-/// The generator's arguments.
-fn arguments(load: &str, scale: u64) -> String {
-    match load {
-        MIXED => format!("--root /mixed --keep --keys {} -c 128 -k 16", 100_000 * scale),
-        _ => format!("--root /{load} --keep --application {load} --scale {scale}"),
-    }
-}
+/// The one with a large tree comes last, so that no other load pays for its snapshots.
+const LOADS: [&str; 4] = ["discovery", "watches", "lock", "tables"];
 
 /// All loads at one size, on new ensembles.
 fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -> Result<Vec<[Series; 2]>, String> {
@@ -28,10 +19,9 @@ fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -
     let parties = [Party::start(options, Kind::Apache, &manner)?, Party::start(options, Kind::Ringkeeper, &manner)?];
     let (mut members, mut pairs) = (Members { options, parties, keys: String::new() }, Vec::new());
     for load in LOADS {
-        let (arguments, [theirs, ours]) = (arguments(load, scale), &members.parties);
-        let in_multis = if load == MIXED { "--keys-per-multi 200" } else { "" };
-        let (first, prepared) =
-            (format!("{arguments} {in_multis} --warmup 0 --duration 1s"), arguments + " --prepared");
+        let arguments = format!("--root /{load} --keep --application {load} --scale {scale}");
+        let [theirs, ours] = &members.parties;
+        let (first, prepared) = (format!("{arguments} --warmup 0 --duration 1s"), arguments + " --prepared");
         apache::on_both_processors(options, theirs, || {
             generator::run(options, theirs, &first)?;
             apache::warm_up(options, theirs, std::slice::from_ref(&prepared))
@@ -55,8 +45,7 @@ pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     let mut text = table::heading(titles(&names));
     for (at, load) in LOADS.iter().enumerate() {
         for (scale, [theirs, ours]) in scales.iter().zip(sizes.iter().map(|pairs| &pairs[at])) {
-            let ratio =
-                |one: &Series, other, figure| one.to(options, other, figure).map_or("failed".into(), |it| it.text);
+            let ratio = |one: &Series, other, figure| one.to(options, other, figure).unwrap_or("failed".into());
             let micros = |us: f64| if us < 100.0 { format!("{us:.2} us") } else { table::micros(us) };
             let mut cells = vec![load.to_string(), format!("x {scale}"), theirs.rate(options), ours.rate(options)];
             cells.push(ratio(ours, theirs, RATE));

@@ -42,7 +42,11 @@ impl Step {
 pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), String> {
     let (options, keys) = (members.options, members.keys.clone());
     let (pace, jit) = (Pace::new(options, 3, 2), Jit::now(&members.parties[APACHE]));
-    let closed = [("128 x 1", format!("{keys} -c 128 -k 1")), ("128 x 16", format!("{keys} -c 128 -k 16"))];
+    let closed = [
+        ("128 x 1", format!("{keys} -c 128 -k 1")),
+        ("128 x 16", format!("{keys} -c 128 -k 16")),
+        ("a lone write", format!("{keys} --workload write -c 1")),
+    ];
     let pairs = members.both(&closed, pace, failures);
     println!("#### Ten reads to a write\n\n{}", closed_table(options, &closed, &pairs));
 
@@ -57,7 +61,6 @@ pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), Strin
     let mut all: Vec<&mut Series> = steps.iter_mut().map(|step| &mut step.series).collect();
     rounds::alternate(options, &mut members.parties, &mut all, pace, failures);
     println!("{}", open_table(options, &steps, pace));
-    println!("{}\n", verdict(&steps, pace));
     let compilers = jit.show(&members.parties[APACHE]);
     println!("Medians of {}, but the slowest request is that of all. {compilers}\n", pace.show());
 
@@ -93,15 +96,16 @@ fn name(party: usize) -> String {
 }
 
 fn percentiles(series: &Series) -> [String; 4] {
-    [P50[0], P99[0], P50[1], P99[1]].map(|figure| cell(series.median(figure), table::micros))
+    [P50[0], P99[0], P50[1], P99[1]].map(|figure| series.median(figure).map_or("-".into(), table::micros))
 }
 
 fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2]]) -> String {
-    let names = ["closed loop", "server", "operations", "reads, p50", "p99", "writes, p50", "p99"];
+    let names = ["closed loop", "server", "operations", "ratio", "reads, p50", "p99", "writes, p50", "p99"];
     let mut text = table::heading(titles(&names));
     for ((title, _), pair) in loads.iter().zip(pairs) {
         for (party, series) in pair.iter().enumerate() {
-            let first = [title.to_string(), name(party), series.rate(options)];
+            let ratio = series.to(options, &pair[APACHE], RATE).filter(|_| party == OURS);
+            let first = [title.to_string(), name(party), series.rate(options), ratio.unwrap_or_default()];
             text += &table::line(first.into_iter().chain(percentiles(series)));
         }
     }
@@ -112,7 +116,7 @@ fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2
 fn to_apache(steps: &[Step], ours: &Step, pace: Pace) -> Option<[f64; 2]> {
     let is_theirs = |step: &&Step| step.party == APACHE && ours.party == OURS && step.rate == ours.rate;
     let theirs = steps.iter().find(is_theirs)?.point(pace).filter(|point| point.held)?;
-    // A load that we fail at must not drop out of the verdict.
+    // A load that we fail at must not drop out of the comparison.
     let p99_us = ours.point(pace).map_or([f64::INFINITY; 2], |point| point.p99_us);
     Some([0, 1].map(|kind| p99_us[kind] / theirs.p99_us[kind]))
 }
@@ -131,14 +135,4 @@ fn open_table(options: &Options, steps: &[Step], pace: Pace) -> String {
         text += &table::line(cells);
     }
     table::explained(text)
-}
-
-fn verdict(steps: &[Step], pace: Pace) -> String {
-    let ratios: Vec<[f64; 2]> = steps.iter().filter_map(|step| to_apache(steps, step, pace)).collect();
-    let [reads, writes] = [0, 1].map(|kind| ratios.iter().filter(|ratios| ratios[kind] < 0.2).count());
-    format!(
-        "Apache holds {} of these loads. Our p99 is below a fifth of its own at {reads} of them for reads, and at \
-         {writes} for writes; the goal is all.",
-        ratios.len()
-    )
 }

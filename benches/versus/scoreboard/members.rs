@@ -2,15 +2,13 @@
 
 use super::apache::{self, Jit};
 use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
-use super::{Part, cell, grouped, latency, titles, yes_or_no};
+use super::{Part, cell, grouped, latency, titles};
 use crate::options::{Kind, Options};
 use crate::party::Party;
 use crate::server::Manner;
 use crate::{machine, table};
 
 const VALUE_BYTES: usize = 64;
-/// So many times Apache's rate.
-const GOAL: f64 = 20.0;
 
 /// The places of the parties.
 pub const APACHE: usize = 0;
@@ -99,14 +97,12 @@ fn print_ycsb(members: &mut Members, failures: &mut Failures) {
     let inserts = [("inserts", below_keys("create"))];
     let mut pairs = members.both(&ycsb, pace, failures);
     pairs.splice(0..0, members.both(&inserts, pace, failures));
-    let goal = format!("{GOAL} times");
-    let names = ["128 x 16", "Apache", "ringkeeper", "ratio", &goal, "p99, Apache", "ringkeeper"];
+    let names = ["128 x 16", "Apache", "ringkeeper", "ratio", "p99, Apache", "ringkeeper"];
     let mut text = table::heading(titles(&names));
     for ((title, _), [theirs, ours]) in inserts.iter().chain(&ycsb).zip(&pairs) {
         let ratio = ours.to(options, theirs, RATE);
         let mut cells = vec![title.to_string(), theirs.rate(options), ours.rate(options)];
-        cells.push(ratio.as_ref().map_or("failed".into(), |it| it.text.clone()));
-        cells.push(yes_or_no(ratio.map(|it| it.middle >= GOAL)));
+        cells.push(ratio.unwrap_or("failed".into()));
         cells.extend([theirs, ours].map(|it| cell(it.median("/all/p99_us"), table::micros)));
         text += &table::line(cells);
     }

@@ -1,7 +1,7 @@
-//! The figures that have goals, from one command. benches/README.md has the method.
+//! The published figures, from one command. benches/README.md has the method.
 //!
 //!     applications  the loads of real applications on three members, at two sizes
-//!     goals      one server: ratios to the floor, instructions, memory, ten million znodes
+//!     standalone one server: ratios to the floor, instructions, memory, ten million znodes
 //!     members    three members of either server with their znodes, and YCSB's loads
 //!     latency    latency against load on those members
 //!     plot       the same as a picture
@@ -13,11 +13,11 @@
 pub mod apache;
 mod applications;
 mod cores;
-mod goals;
 mod latency;
 mod members;
 mod plot;
 mod rounds;
+mod standalone;
 mod threads;
 
 use std::path::PathBuf;
@@ -29,7 +29,7 @@ use rounds::Failures;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Part {
-    /// Three members: tables, discovery, watches, a lock and 10:1, each at two sizes
+    /// Three members: tables, discovery, watches and a lock, each at two sizes
     Applications,
     /// One server: ratios, instructions, memory
     Table,
@@ -43,6 +43,8 @@ pub enum Part {
     Cores,
     /// Few writers beside the floor, the shards of a large host, and context switches
     Threads,
+    /// One server of either kind: the memory of a znode
+    Memory,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -75,7 +77,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         return Err("--znodes must be between 1000 and 9999999, and --large-znodes at least 1".into());
     }
     machine::require(&[])?;
-    if has_members || board.has(Part::Applications) {
+    if has_members || board.has(Part::Applications) || board.has(Part::Memory) {
         apache::require()?;
     }
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
@@ -94,7 +96,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         part("applications", &|failures| applications::print(&Options { ensemble: true, ..options.clone() }, failures));
     }
     if board.has(Part::Table) || board.has(Part::Large) {
-        part("one server", &|failures| goals::print(options, failures));
+        part("one server", &|failures| standalone::print(options, failures));
     }
     if has_members {
         part("three members", &|failures| members::print(&Options { ensemble: true, ..options.clone() }, failures));
@@ -104,6 +106,9 @@ pub fn run(options: &Options) -> Result<(), String> {
     }
     if board.has(Part::Threads) {
         part("threads", &|failures| threads::print(options, failures));
+    }
+    if board.has(Part::Memory) {
+        part("memory", &|_| standalone::print_memory(options));
     }
     failures.outcome()
 }

@@ -71,19 +71,22 @@ impl Series {
         self.each(figure).flatten().reduce(f64::max)
     }
 
-    /// Its figure to that of `other`, round by round.
-    pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<Ratio> {
+    /// Its figure to that of `other`, round by round: the median, the range, and the marks of both sides.
+    pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<String> {
         let pairs = self.each(figure).zip(other.each(figure));
         let mut ratios: Vec<f64> = pairs.filter_map(|(a, b)| Some(a? / b?)).filter(|it| it.is_finite()).collect();
         let middle = (!ratios.is_empty()).then(|| median(&mut ratios))?;
         let digits = if middle < 3.0 { 2 } else { 1 };
         let range = match ratios[..] {
+            [least, .., most] if least <= 1.0 && 1.0 <= most => {
+                format!(" ({least:.digits$} to {most:.digits$}, undecided)")
+            }
             [least, .., most] => format!(" ({least:.digits$} to {most:.digits$})"),
             _ => String::new(),
         };
         let disturbed = self.is_disturbed(options) || other.is_disturbed(options);
         let marks = table::marks(disturbed, self.generator().max(other.generator()));
-        Some(Ratio { middle, text: format!("{middle:.digits$}{range}{marks}") })
+        Some(format!("{middle:.digits$}{range}{marks}"))
     }
 
     pub fn is_disturbed(&self, options: &Options) -> bool {
@@ -106,13 +109,6 @@ pub fn better_floor<'a>(all: &'a [(Kind, Series)], figure: &str) -> Option<&'a S
     let sign = if figure == RATE { 1.0 } else { -1.0 };
     let scored = floors.filter_map(|(_, series)| Some((sign * series.median(figure)?, series)));
     scored.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, series)| series)
-}
-
-pub struct Ratio {
-    /// The median of the rounds' ratios.
-    pub middle: f64,
-    /// The same with their range, and the marks of both sides.
-    pub text: String,
 }
 
 /// How many rounds, and how long each.

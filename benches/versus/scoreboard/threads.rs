@@ -7,8 +7,8 @@ use ringkeeper::config::{Config, Nowhere};
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::topology::Topology;
 
-use super::goals::{CPU, ours};
 use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
+use super::standalone::{CPU, ours};
 use crate::load::number;
 use crate::options::{Kind, Options};
 use crate::party::Party;
@@ -63,7 +63,7 @@ fn to_floor(
         |at| Series::new(&format!("writes {writers} x 1"), at, format!("--workload write -c {writers} --root {ROOT}"));
     let mut all = Vec::from_iter(kinds.iter().enumerate().map(|(at, kind)| (*kind, load(at))));
     rounds::alternate(options, &mut parties, &mut Vec::from_iter(all.iter_mut().map(|(_, it)| it)), pace, failures);
-    let ratio = |series: &Series| Some(series.to(options, rounds::better_floor(&all, figure)?, figure)?.text);
+    let ratio = |series: &Series| series.to(options, rounds::better_floor(&all, figure)?, figure);
     Ok(all.iter().filter(|(kind, _)| kind.is_ours()).map(|(_, it)| ratio(it).unwrap_or("failed".into())).collect())
 }
 

@@ -1,9 +1,9 @@
-//! The goals of one server, each beside what is measured.
+//! One server beside the floor, its instructions and memory, and a large tree.
 
 use std::time::Instant;
 
-use super::rounds::{self, Failures, Pace, RATE, ROOT, Ratio, Series};
-use super::{Part, cell, grouped, titles, yes_or_no};
+use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
+use super::{Part, cell, grouped};
 use crate::load::number;
 use crate::options::{Kind, Options};
 use crate::party::Party;
@@ -22,29 +22,14 @@ const LOADS: [(&str, &str, bool); 5] = [
     ("10:1 128 x 16", "--workload mixed -c 128 -k 16", true),
 ];
 
-#[derive(Clone, Copy)]
-enum Goal {
-    AtLeast(f64),
-    AtMost(f64),
+/// Prints a row. `values` are in the order of [`ours`]. `None` has failed.
+fn row(title: &str, values: impl IntoIterator<Item = Option<String>>) {
+    let shown = values.into_iter().map(|it| it.unwrap_or("failed".into()));
+    print!("{}", table::line([title.to_owned()].into_iter().chain(shown)));
 }
 
-/// A measured value, and how it reads. `None` has failed.
-type Measured = Option<(f64, String)>;
-
-/// Prints a row. `values` are in the order of [`ours`], so the last one is judged.
-fn row(title: &str, values: Vec<Measured>, goal: Goal, show: impl Fn(f64) -> String) {
-    let value = values.last().and_then(|it| Some(it.as_ref()?.0));
-    let (goal, reached) = match goal {
-        Goal::AtLeast(least) => (format!("at least {}", show(least)), value.map(|value| value >= least)),
-        Goal::AtMost(most) => (format!("at most {}", show(most)), value.map(|value| value <= most)),
-    };
-    let shown = values.into_iter().map(|it| it.map_or("failed".into(), |(_, text)| text));
-    print!("{}", table::line([title.to_owned()].into_iter().chain(shown).chain([goal, yes_or_no(reached)])));
-}
-
-fn plain_row(title: &str, values: impl IntoIterator<Item = Option<f64>>, most: f64, show: fn(f64) -> String) {
-    let values = values.into_iter().map(|value| value.map(|value| (value, show(value))));
-    row(title, values.collect(), Goal::AtMost(most), show);
+fn plain_row(title: &str, values: impl IntoIterator<Item = Option<f64>>, show: fn(f64) -> String) {
+    row(title, values.into_iter().map(|value| value.map(show)));
 }
 
 pub fn ours(options: &Options) -> Vec<Kind> {
@@ -59,7 +44,7 @@ pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
         None
     };
     let names = ours(options).into_iter().map(|kind| kind.to_string());
-    let names = [String::new()].into_iter().chain(names).chain(titles(&["goal", "reached"]));
+    let names = [String::new()].into_iter().chain(names);
     print!("### One server\n\n{}", table::heading(names.collect()));
     if let Some(rates) = &rates {
         rates.print_ratios(options);
@@ -67,7 +52,7 @@ pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
     if options.board.has(Part::Table) {
         print_instructions(options, failures);
         let bytes = ours(options).into_iter().map(|kind| failures.note("bytes of a znode", znode_bytes(options, kind)));
-        plain_row("a znode of 100 bytes", bytes, 190.0, |bytes| format!("{bytes:.0} B"));
+        plain_row("a znode of 100 bytes", bytes, |bytes| format!("{bytes:.0} B"));
     }
     if options.board.has(Part::Large) {
         print_large(options, failures);
@@ -89,7 +74,7 @@ struct Started(Rates, Vec<Party>);
 impl Rates {
     fn start(options: &Options) -> Result<Started, String> {
         let kinds: Vec<Kind> = options.kinds().into_iter().filter(|kind| *kind != Kind::Apache).collect();
-        let mut parties = crate::load::warm_parties(options, &kinds, &Manner::plain("goals", ""))?;
+        let mut parties = crate::load::warm_parties(options, &kinds, &Manner::plain("standalone", ""))?;
         let mut loads = Vec::new();
         for (title, arguments, has_floor) in LOADS {
             let takers = kinds.iter().enumerate().filter(|(_, kind)| has_floor || kind.is_ours());
@@ -99,7 +84,7 @@ impl Rates {
         let (mixed, arguments, _) = LOADS[LOADS.len() - 1];
         let (title, mut large) = (format!("{mixed}, {} znodes", grouped(options.znodes)), Vec::new());
         for kind in ours(options) {
-            let party = Party::start(options, kind, &Manner::plain("goals-filled", ""))?;
+            let party = Party::start(options, kind, &Manner::plain("standalone-filled", ""))?;
             let keys = rounds::fill(options, &party, 100)?;
             party.rest()?;
             large.push((kind, Series::new(&title, parties.len(), format!("{arguments} {keys}"))));
@@ -118,21 +103,20 @@ impl Rates {
         let large_title = format!("10:1 with {} znodes, to the same with 1,000", grouped(options.znodes));
         // A load, and the load of the same server that it is compared with, if not with the floor.
         let rows = [
-            ("reads, to the floor", reads, None, RATE, Goal::AtLeast(1.0)),
-            ("10:1, to the floor", mixed, None, RATE, Goal::AtLeast(0.85)),
-            ("writes, to the floor", writes, None, RATE, Goal::AtLeast(0.7)),
-            (&large_title, large, Some(mixed), RATE, Goal::AtLeast(0.85)),
-            ("create and delete, to setData", churn, Some(writes), RATE, Goal::AtLeast(0.8)),
-            ("CPU for a write at 16 x 1, to the floor", few_writes, None, CPU, Goal::AtMost(1.15)),
+            ("reads, to the floor", reads, None, RATE),
+            ("10:1, to the floor", mixed, None, RATE),
+            ("writes, to the floor", writes, None, RATE),
+            (&large_title, large, Some(mixed), RATE),
+            ("create and delete, to setData", churn, Some(writes), RATE),
+            ("CPU for a write at 16 x 1, to the floor", few_writes, None, CPU),
         ];
-        for (title, load, base, figure, goal) in rows {
-            let ratio = |kind| -> Option<Ratio> {
+        for (title, load, base, figure) in rows {
+            let ratio = |kind| -> Option<String> {
                 let base =
                     base.map_or_else(|| rounds::better_floor(&self.0[load].1, figure), |base| self.of(base, kind))?;
                 self.of(load, kind)?.to(options, base, figure)
             };
-            let values = ours(options).into_iter().map(|kind| ratio(kind).map(|it| (it.middle, it.text)));
-            row(title, values.collect(), goal, |goal| format!("{goal:.2}"));
+            row(title, ours(options).into_iter().map(ratio));
         }
     }
 
@@ -161,15 +145,14 @@ impl Started {
 
 fn print_instructions(options: &Options, failures: &mut Failures) {
     let rows = [
-        ("instructions of a pipelined getData", "getData, 16 a turn", 1000.0),
-        ("instructions of a setData, 256 in a turn, on all cores that serve it", "setData, 256 in a turn:", 4500.0),
+        ("instructions of a pipelined getData", "getData, 16 a turn"),
+        ("instructions of a setData, 256 in a turn, on all cores that serve it", "setData, 256 in a turn:"),
     ];
-    for (title, name, goal) in rows {
+    for (title, name) in rows {
         let show = |count: f64| grouped(count.round() as u64);
         // The record is of this source tree, and says nothing of another binary.
-        let mut values: Vec<Measured> = options.before.iter().map(|_| Some((0.0, "-".into()))).collect();
-        values.push(failures.note(title, recorded(name)).map(|count| (count, show(count))));
-        row(title, values, Goal::AtMost(goal), show);
+        let before = options.before.iter().map(|_| Some("-".into()));
+        row(title, before.chain([failures.note(title, recorded(name)).map(show)]));
     }
 }
 
@@ -183,8 +166,15 @@ fn recorded(name: &str) -> Result<f64, String> {
     Ok(counts.iter().sum())
 }
 
+pub fn print_memory(options: &Options) -> Result<(), String> {
+    let [theirs, ours] = [znode_bytes(options, Kind::Apache)?, znode_bytes(options, Kind::Ringkeeper)?];
+    let jvm = &options.jvm_znodes;
+    println!("### Memory\n\nA znode of 100 bytes takes {ours:.0} B, and {theirs:.0} B on Apache with `{jvm}`.\n");
+    Ok(())
+}
+
 fn znode_bytes(options: &Options, kind: Kind) -> Result<f64, String> {
-    let party = Party::start(options, kind, &Manner::plain("goals-bytes", ""))?;
+    let party = Party::start(options, kind, &Manner::plain("standalone-bytes", &options.jvm_znodes))?;
     number(&single::load_znodes(options, &party, options.znodes)?, "bytes_per_znode")
 }
 
@@ -196,14 +186,14 @@ fn print_large(options: &Options, failures: &mut Failures) {
     let measure = |kind| failures.note(&format!("{title}, {kind}"), large(options, kind, znodes));
     let both: Vec<Option<(f64, f64)>> = ours(options).into_iter().map(measure).collect();
     let (starts, creates) = (both.iter().map(|it| it.map(|it| it.0)), both.iter().map(|it| it.map(|it| it.1)));
-    plain_row(&format!("{title}: start after kill -9"), starts, 3.6, |seconds| format!("{seconds:.1} s"));
-    plain_row(&format!("{title}: slowest create while they are made"), creates, 46.0, |ms| format!("{ms:.0} ms"));
+    plain_row(&format!("{title}: start after kill -9"), starts, |seconds| format!("{seconds:.1} s"));
+    plain_row(&format!("{title}: slowest create while they are made"), creates, |ms| format!("{ms:.0} ms"));
 }
 
 /// Seconds of a start after `kill -9`, and milliseconds of the slowest create before it.
 fn large(options: &Options, kind: Kind, znodes: u64) -> Result<(f64, f64), String> {
     let start = Instant::now();
-    let mut party = Party::start(options, kind, &Manner { shards: Some(2), ..Manner::plain("goals-large", "") })?;
+    let mut party = Party::start(options, kind, &Manner { shards: Some(2), ..Manner::plain("standalone-large", "") })?;
     let more = ["--root", ROOT, "--keep", "--count", &znodes.to_string()];
     let slowest = number(&generator::one_shot(options, &party, "load-znodes", &more)?, "slowest_create_ms")?;
     eprintln!("versus: {kind} has {znodes} znodes after {:.0} s", start.elapsed().as_secs_f64());
