@@ -23,7 +23,7 @@ impl Shard {
     /// waited for it: so they see exactly the state after their client's write (parity WA-40, W-14).
     pub(super) fn on_batch(&mut self, entries: &[Entry], now: Now, out: &mut Effects) {
         if self.liveness.is_tick_overdue(now.mono) {
-            self.liveness.tick_lease(&mut self.clients, &self.settings, now, out);
+            self.liveness.withhold_expired(&mut self.clients, now.mono);
         }
         for (at, entry) in entries.iter().enumerate() {
             if at % PREFETCHED == 0 && entries.len() > 1 {

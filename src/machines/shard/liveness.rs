@@ -20,6 +20,9 @@ use super::{Close, Effects, Settings, Shard, mark_dirty};
 /// session, as in ZooKeeper.
 const STALE_MS: u64 = 400;
 
+/// Java's client sleeps for up to a second before each attempt, and the first member that it tries may fail it too.
+const RECONNECT_MS: i32 = 3_000;
+
 #[derive(Default)]
 pub struct Liveness {
     /// How much of this shard's reports the leader is known to have. `None`: no other server can end a session.
@@ -116,8 +119,21 @@ impl ConnLease {
 
     /// Until when the connection may wait for a new lease.
     fn waits_until(&self, lease: &Lease, timeout_ms: i32) -> Instant {
-        Lease::life(self.last_reported(lease).min(lease.led), timeout_ms.min(self.opened_ms) / 3 * 2)
+        let timeout_ms = timeout_ms.min(self.opened_ms);
+        Lease::life(
+            self.last_reported(lease).min(lease.led),
+            timeout_ms.saturating_sub(RECONNECT_MS.max(timeout_ms / 3)),
+        )
     }
+}
+
+/// Withholds the connection's output, unless the driver may be in the middle of it. Returns whether it is withheld.
+fn withhold(c: &mut Conn, withheld: &mut Vec<ConnId>) -> bool {
+    if !c.is_withheld && c.phase == Phase::Live && !c.has_unsent() && mark("output waits for a new lease") {
+        (c.is_withheld, c.is_dirty) = (true, true);
+        withheld.push(c.id);
+    }
+    c.is_withheld
 }
 
 /// Whether the connection needs [`Liveness::enforce_lease`] before it is served.
@@ -175,13 +191,7 @@ impl Liveness {
             return false;
         }
         let (may_wait, last_touch) = (now.mono < conn_lease.waits_until(lease, c.timeout_ms), conn_lease.touches[2]);
-        if may_wait && c.is_withheld {
-            return false;
-        }
-        // The driver may be in the middle of earlier output.
-        if may_wait && c.phase == Phase::Live && !c.has_unsent() && mark("output waits for a new lease") {
-            (c.is_withheld, c.is_dirty) = (true, true);
-            self.withheld.push(conn);
+        if may_wait && withhold(c, &mut self.withheld) {
             return false;
         }
         if let Some(left_out) = clients.fault_log.allow(now.mono) {
@@ -222,10 +232,27 @@ impl Liveness {
         }
     }
 
-    /// Watch events pass no check of the lease, so after a pause [`Liveness::tick_lease`] must come before them.
     #[inline]
     pub(super) fn is_tick_overdue(&self, now: Instant) -> bool {
         now > self.tick_due
+    }
+
+    /// For the first batch after a pause, because watch events pass no check of the lease. Closes nothing: newer leases
+    /// may be in the mailbox.
+    #[cold]
+    pub(super) fn withhold_expired(&mut self, clients: &mut Clients, now: Instant) {
+        self.tick_due = now.plus_ms(2 * Shard::TICK_MS);
+        let Some(lease) = &self.lease else { return };
+        for slot in 0..clients.conns.end() as u32 {
+            if let Some(c) = clients.conns.in_slot(slot)
+                && c.phase == Phase::Live
+                && let Some(conn_lease) = &mut c.lease
+                && conn_lease.is_expired(lease, c.timeout_ms, now)
+                && now < conn_lease.waits_until(lease, c.timeout_ms)
+            {
+                withhold(c, &mut self.withheld);
+            }
+        }
     }
 
     /// Reports the clients that were turned away. While the lease is stale, also enforces it on the connections of

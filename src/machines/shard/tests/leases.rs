@@ -172,3 +172,27 @@ fn withheld_output_does_not_leave_with_a_closed_connection() {
     rig.serve(Service::Nobody);
     assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
 }
+
+#[test]
+fn a_stalled_shard_closes_nothing_before_it_has_read_its_newest_lease() {
+    let mut rig = member();
+    let conn = rig.connect();
+    rig.pass_ms(7_000);
+    rig.commit(&create("/a", b""));
+    renew(&mut rig);
+    rig.tick();
+    assert!(is_answered(&mut rig, conn));
+}
+
+#[test]
+fn a_short_session_needs_its_time_for_finding_another_member() {
+    let mut rig = member();
+    let conn = rig.connect();
+    rig.shard.on_mail(ToShard::Opened { conn, timeout_ms: 4_000 }, rig.now, &mut rig.out);
+    rig.pass_ms(3_300);
+    renew(&mut rig);
+    assert!(is_answered(&mut rig, conn));
+    rig.pass_ms(1_300);
+    rig.tick();
+    assert!(rig.is_closed(conn));
+}
