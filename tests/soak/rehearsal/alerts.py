@@ -8,6 +8,8 @@ from pathlib import Path
 
 import servers
 
+# Quantiles cover up to two minutes of the servers' time.
+LAG_SECONDS = 150
 MINUTES = {"m": 1, "h": 60, "d": 1440}
 # These forecast or look back in seconds of the servers, whose clocks keep their pace.
 UNSCALED = ("RingkeeperDiskFillsUp", "RingkeeperHistoryIsShort")

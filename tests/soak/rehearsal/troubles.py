@@ -117,7 +117,7 @@ def lasting(world, trouble, host, delay):
         say(f"{what}, the {host.srvr().get('Mode')}")
         began = time.monotonic()
         with trouble(world, host):
-            check(within(45, lambda: alert in alerts.firing(host)), f"{what} does not fire {alert}")
+            check(within(alerts.LAG_SECONDS, lambda: alert in alerts.firing(host)), f"{what} does not fire {alert}")
             # `status` needs half a minute to tell a slow disk from a hiccup.
             time.sleep(max(0, began + 45 * (trouble is slow_disk) - time.monotonic()))
             for _ in range(3):

@@ -9,9 +9,6 @@ from residents import HERD, Consumer, Mortal, Provider, Session, Writer
 
 from machines import Host, leader, shell
 
-# Quantiles cover up to two minutes of the servers' time.
-CLEARING_SECONDS = 150
-
 
 class World:
     def __init__(self, runs_apache):
@@ -33,7 +30,7 @@ class World:
         self.applications = [Application(self, name).start() for name in commands()]
 
     def victim(self, dice):
-        """The leader half of the time."""
+        """The leader about half of the time."""
         host, is_leader = dice.choice(self.members), dice.random() < 0.4
         return leader([*self.members, self.spare]) if is_leader else host
 
@@ -54,11 +51,11 @@ class World:
 
     def expect_cleared(self, *names):
         def clears():
-            check(within(CLEARING_SECONDS, lambda: not alerts.firing() & set(names), 1), f"an alert stays on: {' or '.join(names)}")
+            check(within(alerts.LAG_SECONDS, lambda: not alerts.firing() & set(names), 1), f"an alert stays on: {' or '.join(names)}")
 
         self.clearings.append(background(clears))
 
     def expect_no_alert(self):
-        check(within(CLEARING_SECONDS, lambda: not alerts.firing(), 1), f"alerts stay on: {alerts.firing()}")
+        check(within(alerts.LAG_SECONDS, lambda: not alerts.firing(), 1), f"alerts stay on: {alerts.firing()}")
         for clearing in self.clearings:
             clearing.join()
