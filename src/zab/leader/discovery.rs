@@ -127,6 +127,13 @@ impl Leader {
 
     fn inform_waiting(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         for link in self.learners.at(LinkStage::Waiting) {
+            // No later leader raises its epoch for such a follower, so its promise of a failed epoch would lock it out.
+            if self.stage <= LeaderStage::Acking
+                && self.learners.get(link).is_some_and(|learner| !learner.votes && !learner.observes)
+                && mark("a follower without a vote promises after the quorum")
+            {
+                continue;
+            }
             self.learners.get_mut(link).into_iter().for_each(|learner| learner.informed_at = now);
             self.learners.send_leader_info(link, self.epoch, out);
         }
@@ -201,6 +208,7 @@ impl Leader {
         if self.stage == LeaderStage::Acking && self.has_quorum(&self.promised) {
             self.enter(LeaderStage::Adopting, now);
             out.push(LeaderEffect::Adopt { epoch: self.epoch.0 });
+            self.inform_waiting(now, out);
         }
     }
 

@@ -197,6 +197,29 @@ fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch(
 }
 
 #[test]
+fn a_server_without_a_vote_meets_a_leader_that_never_gets_its_quorum() {
+    let plan = Plan { votes: vec![true; 4], reconfigs: true, ..calm() };
+    scenario(&plan, "a follower without a vote promises after the quorum", Invariant(39), |s| {
+        s.let_lead(2)?;
+        s.connect_to(2)?;
+        s.request(Op::Reconfig { joining: String::new(), leaving: "4".into(), members: None, version: -1 })?;
+        s.wait(1_000)?;
+        (0..4).for_each(|member| s.stop(member));
+        let promised = Some(s.epoch().0 + 5);
+        s.members[2].epochs.accepted = promised;
+        (1..3).try_for_each(|member| s.boot(member))?;
+        s.until("member 2 has chosen its epoch", |s| s.members[2].epochs.accepted > promised)?;
+        s.cut(2, 1);
+        s.boot(3)?;
+        s.wait(400)?;
+        (1..3).for_each(|member| s.stop(member));
+        s.heal();
+        (0..2).try_for_each(|member| s.boot(member))?;
+        s.settle()
+    });
+}
+
+#[test]
 fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
     scenario(
         &Plan { votes: vec![true; 4], ..calm() },
