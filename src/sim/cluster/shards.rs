@@ -208,12 +208,8 @@ impl<M: Machine> Cluster<M> {
         for (id, Connection { link, belief, .. }) in
             connections.iter_mut().filter(|(_, connection)| of_shard(connection))
         {
-            let conn = link.checker.conn;
-            // Withheld output is checked when it is made, but the client believes nothing of it yet.
-            let (output, is_withheld) = match server.shards[shard].withheld_output(conn) {
-                Some(output) => (output, true),
-                None => (server.shards[shard].output(conn), false),
-            };
+            let (conn, on_link) = (link.checker.conn, |why: String| format!("link {id} at member {member}: {why}"));
+            let (output, is_withheld) = output_of(&mut server.shards[shard], conn);
             let (checked_bytes, has_output) = (link.checker.checked_bytes, !output.is_empty());
             if output.len() > checked_bytes {
                 if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 && !is_withheld {
@@ -229,7 +225,7 @@ impl<M: Machine> Cluster<M> {
                 summary.replies += link.checker.replies - replies;
                 summary.events += link.checker.events - events;
                 summary.linearizable_reads += std::mem::take(&mut link.checker.linearizable_reads);
-                verdict.map_err(|why| format!("link {id} at member {member}: {why}"))?;
+                verdict.map_err(on_link)?;
                 if was_handshake && link.checker.session != 0 {
                     expiry.on_welcome(link.checker.session, member, *now);
                     expiry.on_timeout_granted(link.checker.session, link.checker.timeout_ms);
@@ -244,14 +240,12 @@ impl<M: Machine> Cluster<M> {
             }
             if has_output && !is_withheld {
                 belief.on_answer(link.checker.answered);
-                expiries
-                    .check_answer(&link.checker, belief)
-                    .map_err(|why| format!("link {id} at member {member}: {why}"))?;
+                expiries.check_answer(&link.checker, belief).map_err(on_link)?;
             }
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
                 continue; // Its watches have ended with it.
             }
-            link.checker.on_turn(&context).map_err(|why| format!("link {id} at member {member}: {why}"))?;
+            link.checker.on_turn(&context).map_err(on_link)?;
         }
         Ok(())
     }
@@ -357,5 +351,13 @@ fn put_events_last(output: &mut [u8]) {
             at += next;
         }
         at += length;
+    }
+}
+
+/// Also tells whether the output is withheld. Such output is checked when it is made, but no client believes it yet.
+fn output_of(machine: &mut shard::Shard, conn: ConnId) -> (&mut Vec<u8>, bool) {
+    match machine.withheld_output(conn).is_some() {
+        true => (machine.withheld_output(conn).expect("it was just there"), true),
+        false => (machine.output(conn), false),
     }
 }
