@@ -1,4 +1,4 @@
-//! The loads of real applications on three members of either server, each at two sizes.
+//! The loads of real applications and the 10:1 load on three members of either server, each at two sizes.
 
 use super::members::{APACHE, Members};
 use super::rounds::{Failures, Pace, RATE, Series};
@@ -10,8 +10,17 @@ use crate::{generator, table};
 
 /// The pointer to the microseconds of CPU time that all members spend on an operation.
 const CPU: &str = "/server_cpu_s_per_million";
-/// The one with a large tree comes last, so that no other load pays for its snapshots.
-const LOADS: [&str; 4] = ["discovery", "watches", "lock", "tables"];
+const MIXED: &str = "10:1";
+/// Those with large trees come last, so that no other load pays for their snapshots.
+const LOADS: [&str; 5] = ["discovery", "watches", "lock", MIXED, "tables"];
+
+/// The generator's arguments.
+fn arguments(load: &str, scale: u64) -> String {
+    match load {
+        MIXED => format!("--root /mixed --keep --keys {} -c 128 -k 16", 100_000 * scale),
+        _ => format!("--root /{load} --keep --application {load} --scale {scale}"),
+    }
+}
 
 /// All loads at one size, on new ensembles.
 fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -> Result<Vec<[Series; 2]>, String> {
@@ -19,9 +28,10 @@ fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -
     let parties = [Party::start(options, Kind::Apache, &manner)?, Party::start(options, Kind::Ringkeeper, &manner)?];
     let (mut members, mut pairs) = (Members { options, parties, keys: String::new() }, Vec::new());
     for load in LOADS {
-        let arguments = format!("--root /{load} --keep --application {load} --scale {scale}");
-        let [theirs, ours] = &members.parties;
-        let (first, prepared) = (format!("{arguments} --warmup 0 --duration 1s"), arguments + " --prepared");
+        let (arguments, [theirs, ours]) = (arguments(load, scale), &members.parties);
+        let in_multis = if load == MIXED { "--keys-per-multi 200" } else { "" };
+        let (first, prepared) =
+            (format!("{arguments} {in_multis} --warmup 0 --duration 1s"), arguments + " --prepared");
         apache::on_both_processors(options, theirs, || {
             generator::run(options, theirs, &first)?;
             apache::warm_up(options, theirs, std::slice::from_ref(&prepared))

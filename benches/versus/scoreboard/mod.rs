@@ -29,7 +29,7 @@ use rounds::Failures;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Part {
-    /// Three members: tables, discovery, watches and a lock, each at two sizes
+    /// Three members: tables, discovery, watches, a lock and 10:1, each at two sizes
     Applications,
     /// One server: ratios, instructions, memory
     Table,
