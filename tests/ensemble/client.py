@@ -49,7 +49,7 @@ class Client:
 
     # ---- connection
 
-    def dial(self, address):
+    def open_socket(self, address):
         return socket.create_connection(address, timeout=self.patience)
 
     def connect(self, address, seconds=60.0, retry=True):
@@ -58,7 +58,7 @@ class Client:
         deadline = time.monotonic() + seconds
         while True:
             try:
-                self.link = self.dial(address)
+                self.link = self.open_socket(address)
                 self.link.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 self.pending = b""
                 self.link.sendall(wire.frame(wire.connect_request(self.timeout_ms, self.session, self.password, self.last_zxid,

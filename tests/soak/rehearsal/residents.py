@@ -22,7 +22,7 @@ class Session(Client):
         self.source = source
         super().__init__(host, timeout_ms, patience=timeout_ms / 1500, connect=host is not None)
 
-    def dial(self, host):
+    def open_socket(self, host):
         link = host.dial(2, self.source)
         link.settimeout(self.patience / 2)
         return link
@@ -59,7 +59,7 @@ class Resident:
                 self.client.connect(host, retry=False)
                 self.stay(host, pid)
             except SessionLost:
-                check(self.world.is_lost or self.world.runs_apache, f"{self.name} has lost its session of {self.timeout_ms} ms")
+                check(self.world.is_lost, f"{self.name} has lost its session of {self.timeout_ms} ms")
                 self.client = Session(timeout_ms=self.timeout_ms)
             except OSError:
                 time.sleep(0.1)
