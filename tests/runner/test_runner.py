@@ -110,7 +110,7 @@ class Runs(InFolder):
         known = steps.with_tests(["fuzz"])
         gate = {step.name for step in steps.choose(known, [DEFAULT, SYSTEM])}
         self.assertEqual([step.name for step in steps.choose(known, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
-                         ["kernels", "first-command"])
+                         ["rehearsal", "kernels", "first-command"])
 
     def test_only_a_listed_skip_passes_continuous_integration(self):
         listed = "SKIPPED: advisories: the database cannot be reached from here"
