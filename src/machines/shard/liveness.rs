@@ -303,9 +303,8 @@ impl Clients {
     }
 }
 
-#[cfg(feature = "testing")]
 impl Shard {
-    /// The output of a connection that waits for a new lease.
+    /// For the simulator: the output of a connection that waits for a new lease.
     #[doc(hidden)]
     pub fn withheld_output(&mut self, conn: ConnId) -> Option<&mut Vec<u8>> {
         self.clients.conns.get_mut(conn).filter(|c| c.is_withheld).map(Conn::widened_output)
