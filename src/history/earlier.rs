@@ -97,7 +97,8 @@ impl Timeline<'_> {
     /// Of each earlier journal two snapshots stay: the oldest for the reach, and the newest for speed.
     fn earlier_files(&self) -> BTreeSet<String> {
         let (files, mut needed, mut room) = (self.source.files, BTreeSet::new(), self.source.bounds.bytes);
-        let heads = Vec::from_iter(self.snapshots.iter().filter_map(|zxid| self.head(*zxid)));
+        let mut heads = Vec::from_iter(self.snapshots.iter().filter_map(|zxid| self.head(*zxid)));
+        heads.retain(|head| !(self.is_stranded(head) && mark("a snapshot without its segments is no base")));
         let mut oldest = self.source.floor;
         for reach in &self.journals[1..] {
             let mut own = heads.iter().filter(|head| head.floor == reach.floor).map(|head| head.zxid);

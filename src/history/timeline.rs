@@ -49,6 +49,10 @@ impl Segment {
         let index = saved.map(OnceCell::from).unwrap_or_default();
         (!is_earlier || front.after <= reach.through).then_some(Segment { id, bytes, front, index, reach })
     }
+
+    fn begins_journal(&self) -> bool {
+        if self.reach.floor.0 == 0 { self.front.batch == 1 } else { self.id == self.reach.floor }
+    }
 }
 
 /// Whether an index has all that its segment will ever show.
@@ -133,8 +137,13 @@ impl<'a> Timeline<'a> {
 
     /// Whether the segments begin where their journal does.
     fn is_complete(&self) -> bool {
-        let floor = self.oldest_floor();
-        self.segments.first().is_some_and(|first| if floor.0 == 0 { first.front.batch == 1 } else { first.id == floor })
+        self.segments.first().is_some_and(Segment::begins_journal)
+    }
+
+    /// Whether the snapshot's own journal has lost the segments that follow the snapshot.
+    pub fn is_stranded(&self, head: &SnapshotHead) -> bool {
+        let first = self.segments.iter().find(|it| it.reach.floor == head.floor);
+        first.is_some_and(|first| !first.begins_journal() && head.zxid < first.front.after)
     }
 
     /// Whether the segments begin with the tree of a new server, which needs no snapshot.

@@ -54,6 +54,13 @@ impl PastChecker {
             due: BTreeMap::new(),
         }
     }
+
+    /// Leaves the member's earlier segments without a state to begin from.
+    #[cfg(test)]
+    pub(super) fn lose_bases(&mut self, member: usize) {
+        let is_base = |name: &str| snapshot::zxid_of_file_name(name).is_some() || name == SegmentId(0).file_name();
+        self.folders[&member].borrow_mut().retain(|name, _| !is_base(name));
+    }
 }
 
 struct MemberFiles<'a> {

@@ -99,6 +99,31 @@ fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
     });
 }
 
+#[test]
+fn a_power_cut_brings_back_a_purged_snapshot_without_its_segment() {
+    let plan = Plan { snapshots_only: true, ..calm() };
+    scenario(&plan, "a snapshot without its segments is no base", Invariant(64), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(200)?;
+        s.restart(follower)?;
+        s.settle()?;
+        for _ in 0..2 {
+            (0..12).try_for_each(|_| s.write(b"into later segments"))?;
+            s.snapshot(follower)?;
+        }
+        s.write(b"after the snapshots")?;
+        s.wait(200)?;
+        s.stop(follower);
+        s.past.lose_bases(follower);
+        let disk = &mut s.members[follower].disk;
+        disk.lose_segment(disk.heads().map(|head| head.floor).max().expect("snapshots were taken"));
+        s.boot(follower)?;
+        s.settle()?;
+        s.question_the_past()
+    });
+}
+
 /// The limit of invariant 64: a member that believes its disk to be full gives up its past, and returns.
 #[test]
 fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
