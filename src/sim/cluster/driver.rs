@@ -188,6 +188,7 @@ impl<M: Machine> Cluster<M> {
         let order = self.members[member].server.as_ref().and_then(|server| server.machine.reload_order(what));
         let latency = self.disk_latency(member)
             + self.plan.reload_us.unwrap_or_else(|| self.disk_rng.below(self.plan.tick_ms as u64 * 1000));
+        self.liveness.reloads.push((self.now, self.now + latency));
         order
             .into_iter()
             .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));

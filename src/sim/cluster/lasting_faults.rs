@@ -3,6 +3,7 @@
 
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::marks::mark;
 
 use super::machine::Machine;
 use super::member::Stop;
@@ -59,6 +60,11 @@ impl<M: Machine> Cluster<M> {
         self.must_go_on_without(&failed)
     }
 
+    fn longest_reload_us(&self, since: u64) -> u64 {
+        let lengths = self.liveness.reloads.iter().map(|(start, end)| end.saturating_sub(since.max(*start)));
+        lengths.max().filter(|_| mark("a fail-over waits for a reload")).unwrap_or(0)
+    }
+
     /// The healthy voters must commit without a long gap.
     pub(super) fn must_go_on_without(&mut self, failed: &[(usize, LastingFault)]) -> Result<(), String> {
         let ticks = u64::from(self.plan.sync_limit + 5);
@@ -71,7 +77,7 @@ impl<M: Machine> Cluster<M> {
             let behind = self.healthy_voters_behind(due);
             if behind.is_empty() {
                 (due, since) = (self.ledger.committed(), self.now);
-            } else if self.now - since > within_us {
+            } else if self.now - since > within_us + self.longest_reload_us(since) {
                 return Err(format!(
                     "with {failed:?} nothing is committed at the members {behind:?} for {} ms (invariant 40)",
                     (self.now - since) / 1000

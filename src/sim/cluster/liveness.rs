@@ -43,6 +43,8 @@ pub struct Liveness {
     pub counts_on: Option<i64>,
     /// Members that have failed for good, one bit each.
     pub failed: u64,
+    /// The start and the end of each reload. A member cannot vote while it reads its disk.
+    pub(super) reloads: Vec<(u64, u64)>,
     /// The operator changes the list of servers once more.
     pub reconfigures: bool,
 }

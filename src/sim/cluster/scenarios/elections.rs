@@ -243,3 +243,19 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
         },
     );
 }
+
+/// The limit of invariant 40: a follower has given up its tree, and votes only after reloading it.
+#[test]
+fn a_new_leader_stops_after_sending_a_snapshot() {
+    let plan = Plan { snapshots_only: true, reload_us: Some(3_000_000), ..calm() };
+    scenario(&plan, "a fail-over waits for a reload", Invariant(40), |s| {
+        let [leader, successor, other] = s.roles();
+        s.connect_to(leader)?;
+        s.hand_over_to(successor)?;
+        s.until("a follower has replaced its tree", |s| {
+            [leader, other].iter().flat_map(|it| &s.members[*it].server).any(|it| it.machine.standing().is_none())
+        })?;
+        s.isolate(successor); // NEWLEADER never arrives.
+        s.must_survive(successor, LastingFault::ReplicaStops)
+    });
+}
