@@ -55,7 +55,9 @@ class Run:
             return
         optimized = any(QUICK not in step.sizes for step in self.steps)
         self.built = self.compile("build", cargo.build_command(tests, optimized=optimized), again)
-        if any(step.on_lto for step in self.steps):
+        if named := os.environ.get("RINGKEEPER_BIN"):
+            self.shipped = cargo.Built(tests={}, programs={"ringkeeper": named})
+        elif any(step.on_lto for step in self.steps):
             self.shipped = self.compile("build-lto", cargo.lto_command(), again)
 
     def compile(self, name: str, command: Sequence[str], again: str) -> cargo.Built:
