@@ -56,7 +56,7 @@ def bytes_of_a_write(server: servers.Server) -> str:
 
 def measure_bytes(row: str, options: argparse.Namespace) -> None:
     ours = f"{SETTINGS}preAllocSize=8192\n"
-    parties = [("apache38", SETTINGS), ("ringkeeper", f"{ours}ringkeeper.packJournal=false\n"), ("ringkeeper", ours)]
+    parties = [("apache39", SETTINGS), ("ringkeeper", f"{ours}ringkeeper.packJournal=false\n"), ("ringkeeper", ours)]
     found = []
     # A slow load leaves the machine to the others.
     for together in [parties] if row == "slow" else [[party] for party in parties]:
