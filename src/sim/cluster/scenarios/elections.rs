@@ -69,6 +69,21 @@ fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
     });
 }
 
+#[test]
+fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
+    let votes = vec![true, true, true, false];
+    let plan = Plan { votes, reconfigs: true, observer_masters: true, ..calm() };
+    scenario(&plan, "each observer master is tried once", Invariant(40), |s| {
+        let [leader, master, _, observer] = s.roles();
+        s.restart(master)?; // The observer moves to the other master, and will try this one next.
+        s.wait(2_000)?;
+        s.connect_to(leader)?;
+        let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
+        s.submit(Op::Reconfig { joining, leaving: String::new(), members: None, version: -1 });
+        s.must_survive(master, LastingFault::Cut(true, false))
+    });
+}
+
 /// The check must allow for the time in which the leader waits for the hostile peer.
 #[test]
 fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {

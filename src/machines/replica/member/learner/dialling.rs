@@ -11,6 +11,7 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, SplitMix64};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{LinkIds, View};
 
 use crate::replica::member::election::LeaderChoice;
@@ -73,7 +74,8 @@ impl Dialler {
     pub fn route(&mut self, leader: ServerId, candidates: &View, settings: &EnsembleSettings, now: Instant) -> Route {
         self.failed_attempts += 1;
         // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
-        let may_be_needed = settings.reconfig.is_some() && self.failed_attempts > self.voters.len();
+        let masters = self.voters.iter().filter(|it| !(**it == leader && mark("each observer master is tried once")));
+        let may_be_needed = settings.reconfig.is_some() && self.failed_attempts > masters.count();
         let port = settings.observer_master_port.filter(|_| settings.observer && !may_be_needed);
         let picked = port.and_then(|port| Some((port, self.pick_master(leader)?)));
         let master = picked.map(|(_, (voter, _))| voter);
