@@ -74,19 +74,10 @@ impl Series {
     /// Its figure to that of `other`, round by round: the median, the range, and the marks of both sides.
     pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<String> {
         let pairs = self.each(figure).zip(other.each(figure));
-        let mut ratios: Vec<f64> = pairs.filter_map(|(a, b)| Some(a? / b?)).filter(|it| it.is_finite()).collect();
-        let middle = (!ratios.is_empty()).then(|| median(&mut ratios))?;
-        let digits = if middle < 3.0 { 2 } else { 1 };
-        let range = match ratios[..] {
-            [least, .., most] if least <= 1.0 && 1.0 <= most => {
-                format!(" ({least:.digits$} to {most:.digits$}, undecided)")
-            }
-            [least, .., most] => format!(" ({least:.digits$} to {most:.digits$})"),
-            _ => String::new(),
-        };
+        let ratio = show_ratios(pairs.filter_map(|(a, b)| Some(a? / b?)))?;
         let disturbed = self.is_disturbed(options) || other.is_disturbed(options);
         let marks = table::marks(disturbed, self.generator().max(other.generator()));
-        Some(format!("{middle:.digits$}{range}{marks}"))
+        Some(format!("{ratio}{marks}"))
     }
 
     pub fn is_disturbed(&self, options: &Options) -> bool {
@@ -182,4 +173,19 @@ pub fn fill(options: &Options, party: &Party, value_bytes: usize) -> Result<Stri
     generator::run(options, party, &format!("{keys} --keys-per-multi 200 --workload read --warmup 0 --duration 10ms"))?;
     eprintln!("versus: {party} has {} znodes after {:.0} s", options.znodes, start.elapsed().as_secs_f64());
     Ok(keys + " --prepared")
+}
+
+/// The median and the range of the rounds' ratios. A range that includes 1 decides nothing.
+pub fn show_ratios(ratios: impl Iterator<Item = f64>) -> Option<String> {
+    let mut ratios = Vec::from_iter(ratios.filter(|it| it.is_finite()));
+    let middle = (!ratios.is_empty()).then(|| median(&mut ratios))?;
+    let digits = if middle < 3.0 { 2 } else { 1 };
+    let range = match ratios[..] {
+        [least, .., most] if least <= 1.0 && 1.0 <= most => {
+            format!(" ({least:.digits$} to {most:.digits$}, undecided)")
+        }
+        [least, .., most] => format!(" ({least:.digits$} to {most:.digits$})"),
+        _ => String::new(),
+    };
+    Some(format!("{middle:.digits$}{range}"))
 }

@@ -156,11 +156,12 @@ fn print_instructions(options: &Options, failures: &mut Failures) {
     }
 }
 
-/// The sum of the record's lines that begin with `name`, without a shard that only looks on.
+/// The sum of the record's lines that begin with `name`, without other shards and the members of an ensemble.
 fn recorded(name: &str) -> Result<f64, String> {
     let path = format!("{}/{RECORD}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let lines = text.lines().filter(|line| line.starts_with(name) && !line.contains("another shard"));
+    let is_elsewhere = |line: &str| ["another shard", "follower", "leader"].iter().any(|it| line.contains(it));
+    let lines = text.lines().filter(|line| line.starts_with(name) && !is_elsewhere(line));
     let counts: Option<Vec<f64>> = lines.map(|line| line.split_whitespace().last()?.parse().ok()).collect();
     let counts = counts.filter(|counts| !counts.is_empty()).ok_or(format!("{RECORD} has no count of `{name}`"))?;
     Ok(counts.iter().sum())

@@ -5,7 +5,7 @@ mod machines;
 
 use std::time::{Duration, Instant};
 
-use super::rounds::Pace;
+use super::rounds::{Pace, show_ratios};
 use super::titles;
 use crate::load::median;
 use crate::options::Options;
@@ -53,9 +53,8 @@ pub fn print(options: &Options) -> Result<(), String> {
         text += &table::line([layout.title.to_owned(), table::rate(middle(0))].into_iter().chain(busy));
     }
     println!("### A write across two cores\n\n{text}");
-    let mut gains = Vec::from_iter(rounds[1].iter().zip(&rounds[0]).map(|(two, one)| two[0] / one[0]));
-    let (gain, least, most) = (median(&mut gains), gains[0], gains[gains.len() - 1]);
-    println!("Writes with the shard on a second core, to both on one: {gain:.2} ({least:.2} to {most:.2}).");
+    let gain = show_ratios(rounds[1].iter().zip(&rounds[0]).map(|(two, one)| two[0] / one[0]));
+    println!("Writes with the shard on a second core, to both on one: {}.", gain.as_deref().unwrap_or("failed"));
     println!("The time for which each machine is busy with one write. Medians of {}.\n", pace.show());
     Ok(())
 }
