@@ -52,7 +52,7 @@ impl<M: Machine> Cluster<M> {
             if deaths >= DEATHS.start && self.summary.kept_connections > 0 {
                 for _ in 0..if self.plan.repeats { 3 } else { 1 } {
                     self.await_service()?;
-                    // A leader synchronizes a learner once a second at most.
+                    // A leader pauses for up to a second between two synchronizations of a learner.
                     self.run_until(self.now + 500_000)?;
                     self.settle_steady_clients()?;
                     self.must_ride_out_any()?;

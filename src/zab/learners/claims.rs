@@ -8,6 +8,7 @@
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::marks::mark;
 
 use super::{LearnerFault, Learners, LinkStage, MasterEffect};
 use crate::mesh::OBSERVER_ID;
@@ -80,19 +81,24 @@ impl Learners {
     /// Whether this learner's synchronization may begin now. If not, [`Learners::take_due_syncs`] returns it after the
     /// pause.
     pub(crate) fn may_begin_sync(&mut self, link: LinkId) -> bool {
-        let now = self.clock.now();
+        let (now, pause_ms) = (self.clock.now(), self.sync_pause_ms());
         let Some(learner) = self.links.get_mut(&link) else { return false };
-        self.recent_syncs.retain(|_, at| now.millis_since(*at) < SYNC_PAUSE_MS);
+        self.recent_syncs.retain(|_, at| now.millis_since(*at) < pause_ms);
         // Each address counts separately, so an impostor with a member's id does not delay the member. Requests for a
-        // snapshot count separately too: one follows a failed TRUNC at once, and initLimit may be shorter than the
-        // pause.
+        // snapshot count separately too: one follows a failed TRUNC at once.
         let key = (learner.server, learner.from, learner.last_zxid == Zxid::NONE);
         if let Some(at) = self.recent_syncs.get(&key) {
-            learner.sync_not_before = Some(at.plus_ms(SYNC_PAUSE_MS));
+            learner.sync_not_before = Some(at.plus_ms(pause_ms));
             return false;
         }
         self.recent_syncs.insert(key, now);
         true
+    }
+
+    /// A learner waits for initLimit at most. It could otherwise leave each time just as its synchronization begins.
+    fn sync_pause_ms(&self) -> u64 {
+        let most_ms = self.timing().init_ms / 2;
+        if most_ms < SYNC_PAUSE_MS && mark("the pause ends well within initLimit") { most_ms } else { SYNC_PAUSE_MS }
     }
 
     /// Learners whose pause is over.

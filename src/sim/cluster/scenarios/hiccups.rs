@@ -8,6 +8,19 @@ use crate::cluster::hiccups::Hiccup;
 use crate::protocol::Op;
 
 #[test]
+fn a_follower_with_a_short_init_limit_loses_its_link_twice() {
+    let plan = Plan { tick_ms: 100, init_limit: 5, ..calm() };
+    scenario(&plan, "the pause ends well within initLimit", Invariant(40), |s| {
+        let [leader, follower] = s.roles();
+        s.wait(1_000)?;
+        (0..2).try_for_each(|_| {
+            s.reset_link(follower, leader)?;
+            s.within(500, 40, |s| s.until("the follower is back", |s| s.serves(follower)))
+        })
+    });
+}
+
+#[test]
 fn a_follower_is_cut_off_for_a_moment() {
     scenario(&calm(), "clients are held for the same epoch", Invariant(62), |s| {
         let [_, follower] = s.roles();

@@ -68,7 +68,11 @@ fn join(leader: &mut Leader, server: i64, kind: PacketKind) {
 
 /// An established leader that is the only voter, and allows two synchronizations of each kind.
 fn only_voter(observers: &[i64]) -> Leader {
-    let limits = LearnerLimits { snap_syncs_max: 2, diff_syncs_max: 2, ..limits(TIMING) };
+    only_voter_with(TIMING, observers)
+}
+
+fn only_voter_with(timing: Timing, observers: &[i64]) -> Leader {
+    let limits = LearnerLimits { snap_syncs_max: 2, diff_syncs_max: 2, ..limits(timing) };
     let mut out = Vec::new();
     let mut leader = Leader::new(elected(1, &[]), view_of(&[1], observers).into(), limits, at(0), &mut out);
     leader.on_promised(at(0), &mut out);
@@ -461,7 +465,12 @@ fn a_member_that_answers_keeps_its_id() {
 
 #[test]
 fn a_learner_that_keeps_reconnecting_is_synchronized_only_after_a_pause() {
-    let mut leader = only_voter(&[2]);
+    reconnect_for_three_seconds(20_000, 2..=3);
+    reconnect_for_three_seconds(1_000, 5..=6);
+}
+
+fn reconnect_for_three_seconds(init_ms: u64, syncs: std::ops::RangeInclusive<usize>) {
+    let mut leader = only_voter_with(Timing { init_ms, ..TIMING }, &[2]);
     join(&mut leader, 2, PacketKind::ObserverInfo);
     let asks = |out: &[LeaderEffect]| {
         out.iter().filter(|it| matches!(it, LeaderEffect::Learner(MasterEffect::Sync { .. }))).count()
@@ -474,7 +483,7 @@ fn a_learner_that_keeps_reconnecting_is_synchronized_only_after_a_pause() {
         let promise = AckEpoch { current_epoch: 0 }.encode();
         count += asks(&receive(&mut leader, link, &Packet::with(PacketKind::AckEpoch, Zxid::ZERO, promise), at(ms)));
     }
-    assert!((2..=3).contains(&count), "{count} times in three seconds");
+    assert!(syncs.contains(&count), "{count} times in three seconds");
     let mut out = Vec::new();
     leader.on_tick(at(4_100), &mut out);
     assert_eq!(asks(&out), 1, "but in the end it is");
