@@ -144,27 +144,32 @@ impl Started {
 }
 
 fn print_instructions(options: &Options, failures: &mut Failures) {
-    let rows = [
-        ("instructions of a pipelined getData", "getData, 16 a turn"),
-        ("instructions of a setData, 256 in a turn, on all cores that serve it", "setData, 256 in a turn:"),
+    let write_stages = [
+        "request to mail",
+        "judged, applied, logged",
+        "sealed, landed, committed",
+        "absorbed and answered",
+        "reply taken",
     ];
-    for (title, name) in rows {
+    let write = write_stages.map(|stage| format!("setData, 256 in a turn: {stage}"));
+    let rows: [(&str, &[String]); 2] = [
+        ("instructions of a pipelined getData", &["getData, 16 a turn".into()]),
+        ("instructions of a setData, 256 in a turn, on all cores that serve it", &write),
+    ];
+    for (title, names) in rows {
         let show = |count: f64| grouped(count.round() as u64);
         // The record is of this source tree, and says nothing of another binary.
         let before = options.before.iter().map(|_| Some("-".into()));
-        row(title, before.chain([failures.note(title, recorded(name)).map(show)]));
+        row(title, before.chain([failures.note(title, recorded(names)).map(show)]));
     }
 }
 
-/// The sum of the record's lines that begin with `name`, without other shards and the members of an ensemble.
-fn recorded(name: &str) -> Result<f64, String> {
+/// The sum of the recorded instruction counts with these names.
+fn recorded(names: &[String]) -> Result<f64, String> {
     let path = format!("{}/{RECORD}", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).map_err(|e| format!("{path}: {e}"))?;
-    let is_elsewhere = |line: &str| ["another shard", "follower", "leader"].iter().any(|it| line.contains(it));
-    let lines = text.lines().filter(|line| line.starts_with(name) && !is_elsewhere(line));
-    let counts: Option<Vec<f64>> = lines.map(|line| line.split_whitespace().last()?.parse().ok()).collect();
-    let counts = counts.filter(|counts| !counts.is_empty()).ok_or(format!("{RECORD} has no count of `{name}`"))?;
-    Ok(counts.iter().sum())
+    let count_of = |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok());
+    names.iter().map(|name| count_of(name).ok_or(format!("{RECORD} has no count of `{name}`"))).sum()
 }
 
 pub fn print_memory(options: &Options) -> Result<(), String> {
