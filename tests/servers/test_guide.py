@@ -15,6 +15,7 @@ from types import SimpleNamespace
 import pytest
 from fixture import Ensemble, servers, wait_for
 from kazoo.client import KazooClient
+from kazoo.exceptions import NoNodeError
 from kazoo.security import make_digest_acl_credential
 
 sys.path += [str(servers.REPOSITORY / "tests" / it) for it in ("install", "shell")]
@@ -98,8 +99,15 @@ class Reader:
         wait_for(f"{path} has {count} children", lambda: self.zk.exists(path).numChildren == count, 40)
 
     def session_of(self, parent: str, value: bytes) -> int:
-        children = dict(self.zk.get(f"{parent}/{name}") for name in self.zk.get_children(parent))
-        return children[value].ephemeralOwner
+        def owner() -> int | None:
+            # In a new session, Curator may delete its protected znode and create it again.
+            try:
+                children = dict(self.zk.get(f"{parent}/{name}") for name in self.zk.get_children(parent))
+            except NoNodeError:
+                return None
+            return children[value].ephemeralOwner if value in children else None
+
+        return wait_for(f"an ephemeral child of {parent} holds {value!r}", owner, 40)
 
     def end(self, session: int) -> None:
         member = ["--server", self.members[1].where, "--admin", f"127.0.0.1:{self.admin_port}"]
