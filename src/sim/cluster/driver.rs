@@ -310,8 +310,8 @@ impl<M: Machine> Cluster<M> {
     /// Plans the answer to a step of a snapshot, which may also fail.
     fn schedule_snapshot_news(&mut self, member: usize, latency: u64, done: Option<DiskNews>) {
         let zxid = self.members[member].disk.draft_zxid();
-        let may_fail = self.plan.failing_snapshots;
-        let failed = zxid.filter(|_| self.disk_refuses(member, 30) || self.disk_fails(may_fail, 100));
+        let (may_fail, must_fail) = (self.plan.failing_snapshots, self.members[member].faults.snapshots_fail);
+        let failed = zxid.filter(|_| must_fail || self.disk_refuses(member, 30) || self.disk_fails(may_fail, 100));
         let failed = failed.map(|zxid| DiskNews::SnapshotFailed(zxid, "invented failure".into()));
         self.schedule_disk_news(member, latency, failed.or(done));
     }

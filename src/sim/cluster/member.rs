@@ -125,6 +125,8 @@ pub struct PendingFaults {
     pub targeted: Option<TargetedFault>,
     /// The next request to its disk fails.
     pub disk_fails: bool,
+    /// Every snapshot fails with an I/O error.
+    pub(super) snapshots_fail: bool,
     /// A write failed: it must stop by itself.
     pub must_halt: bool,
     /// Until then its disk does nothing.

@@ -366,6 +366,7 @@ impl DiskHandler<'_> {
         // A rename that was asked for cannot be taken back; its answer will come.
         if open.opened && !open.closing {
             out.disk.push(DiskEffect::SnapshotAbort { zxid: open.zxid });
+            self.storage.on_snapshot_discarded();
         }
     }
 
@@ -429,6 +430,7 @@ impl DiskHandler<'_> {
         if self.storage.snapshots.open.take().is_some_and(|open| open.writer.is_some()) {
             self.tree.snapshot_cancel();
         }
+        self.storage.on_snapshot_discarded();
     }
 
     /// A snapshot has found no room. False if it had been given up before.

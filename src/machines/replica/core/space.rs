@@ -456,6 +456,16 @@ impl DiskHandler<'_> {
 }
 
 impl Storage {
+    /// An unfinished snapshot's file is deleted. The last measurement may count that file and show no room for another
+    /// attempt, and then the journal would take the reserve.
+    pub(super) fn on_snapshot_discarded(&mut self) {
+        let space = &mut self.snapshots.space;
+        if space.level == Level::Short && mark("the room of a discarded snapshot is measured") {
+            space.measure();
+            (space.is_outdated, self.journal.supply.is_paused) = (true, true);
+        }
+    }
+
     /// Whether one more record of about this length would be too much for the memory, or for the room on the disk. A
     /// record may always wait alone.
     #[inline]

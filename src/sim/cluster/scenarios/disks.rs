@@ -122,6 +122,30 @@ fn a_burst_fills_all_disks_before_its_snapshots_are_committed() {
 }
 
 #[test]
+fn a_snapshot_fails_after_it_has_taken_the_last_inode() {
+    let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(14), ..calm() };
+    scenario(&plan, "the room of a discarded snapshot is measured", Invariant(29), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.members[follower].faults.snapshots_fail = true;
+        while s.room(follower).volumes[0].free_files > 2 || s.has_spare_segment(follower) {
+            s.write(b"until the journal is down to the reserve")?;
+            s.wait(100)?;
+        }
+        s.leave_files(follower, 1);
+        s.submit(set(FILLS_A_SEGMENT));
+        s.wait(100)?;
+        s.ask_for_snapshot(follower)?;
+        s.until("the snapshot has a file", |s| s.members[follower].disk.draft_zxid().is_some())?;
+        s.measure_room(follower)?;
+        s.wait(500)?;
+        s.members[follower].faults.snapshots_fail = false;
+        (0..3).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+        s.must_agree()
+    });
+}
+
+#[test]
 fn a_leaders_snapshot_takes_the_last_inode() {
     let plan =
         Plan { disk_bytes: Some(100 << 20), disk_files: Some(1_000), commit_log_count: 0, log_sync: false, ..calm() };
