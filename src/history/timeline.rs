@@ -37,10 +37,12 @@ impl Segment {
     /// `None`: it has nothing that can be shown.
     fn read(source: &Source<'_>, id: SegmentId, reach: Reach, next: Option<&Segment>) -> Option<Segment> {
         let is_earlier = reach.floor != source.floor;
-        // An abandoned synchronization leaves links behind. They do not stand in for a segment that is purged.
-        let file = match source.files.open(Folder::Journal, &id.file_name()) {
-            Err(_) if !is_earlier && mark("an abandoned link is no segment") => return None,
-            found => found.or_else(|_| source.files.open(Folder::EarlierJournal, &id.file_name())),
+        let folder = if is_earlier { Folder::EarlierJournal } else { Folder::Journal };
+        // A deleted segment may linger in the other folder: as the link of an abandoned synchronization, or as a file that
+        // awaits reuse.
+        let file = match source.files.open(folder, &id.file_name()) {
+            Err(_) if mark("a segment counts only in its own folder") => return None,
+            found => found.or_else(|_| source.files.open_segment(id)),
         };
         let bytes = file.and_then(|file| file.length()).ok()?;
         let saved = Index::load(source.files, reach.journal, id).filter(|index| is_final(index, reach, next));

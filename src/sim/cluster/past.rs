@@ -12,6 +12,7 @@ use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed
 use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
 use super::machine::Machine;
@@ -27,6 +28,8 @@ const SWEEPS_PER_MILLE: u64 = 3;
 pub struct PastChecker {
     rng: Rng,
     pub(super) asks_per_mille: u64,
+    /// In a scenario, every purge spares the history within these bounds.
+    pub(super) spares_within: Option<Bounds>,
     /// The folders `history` and `earlier` of each member. They outlive every fault of the disk, so their files get out of date.
     folders: BTreeMap<usize, RefCell<BTreeMap<String, Shared>>>,
     /// The members whose earlier files may be damaged.
@@ -46,6 +49,7 @@ impl PastChecker {
         PastChecker {
             rng: Rng::new(seed ^ 0x9a57),
             asks_per_mille: ASKS_PER_MILLE,
+            spares_within: None,
             folders: BTreeMap::new(),
             spared: BTreeMap::new(),
             noted: BTreeMap::new(),
@@ -60,6 +64,12 @@ impl PastChecker {
     pub(super) fn lose_bases(&mut self, member: usize) {
         let is_base = |name: &str| snapshot::zxid_of_file_name(name).is_some() || name == SegmentId(0).file_name();
         self.folders[&member].borrow_mut().retain(|name, _| !is_base(name));
+    }
+
+    /// Deletes the member's earlier segments up to `last`, as a sweep with tight bounds does.
+    #[cfg(test)]
+    pub(super) fn sweep_through(&mut self, member: usize, last: SegmentId) {
+        self.folders[&member].borrow_mut().retain(|name, _| SegmentId::from_file_name(name).is_none_or(|id| id > last));
     }
 }
 
@@ -138,8 +148,15 @@ fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(),
 }
 
 impl<M: Machine> Cluster<M> {
+    /// Otherwise the member may give up its past to make room.
+    fn has_always_had_room(&self, member: usize) -> bool {
+        (self.members[member].filled_until, self.plan.disk_bytes, self.plan.disk_files) == (0, None, None)
+            && !(self.past.seen_full.contains(&member) && mark("a cleared disk may still seem full"))
+    }
+
     /// What a driver does before the disk effects of a new lineage.
     pub(super) fn keep_past(&mut self, member: usize, effects: &[DiskEffect]) {
+        let has_room = self.has_always_had_room(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
         let Some(succession) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_succession()) else {
             return;
@@ -151,8 +168,6 @@ impl<M: Machine> Cluster<M> {
         {
             past.kept_damage.insert(member);
         }
-        let has_room = (this.filled_until, self.plan.disk_bytes, self.plan.disk_files) == (0, None, None)
-            && !past.seen_full.contains(&member);
         let is_whole = self.summary.damaged_disks + self.summary.lost_disks == 0 && !this.file_faults.is_damaged;
         let is_continued = !effects.iter().any(|it| matches!(it, DiskEffect::SetAsideHistory { .. }));
         let noted = past
@@ -185,14 +200,15 @@ impl<M: Machine> Cluster<M> {
         if self.options.sabotage.is_some_and(|it| it != Sabotage::PastShowsProposals) {
             return Ok(());
         }
+        let has_room = self.has_always_had_room(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
         let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
-        replica.spare_history(self.options.seed.is_multiple_of(8));
+        replica.spare_history(past.spares_within.is_some() || self.options.seed.is_multiple_of(8));
         let Some(standing) = replica.standing() else { return Ok(()) };
         let files = MemberFiles { disk: &this.disk, history: past.folders.entry(member).or_default() };
         let (now, mut rng) = (this.clock.now(self.now).wall, past.rng.fork());
         let (bounds, is_harmed) = (draw_bounds(&mut rng), this.lost || self.summary.damaged_disks > 0);
-        if standing.is_short || (this.filled_until, self.plan.disk_bytes, self.plan.disk_files) != (0, None, None) {
+        if standing.is_short || !has_room {
             past.spared.remove(&member);
         }
         if let Some((life, journal, zxid)) = past.spared.get(&member).copied()
@@ -203,11 +219,13 @@ impl<M: Machine> Cluster<M> {
             return Err(format!("member {member} has purged the snapshot of {zxid}, which was spared (invariant 55)"));
         }
         if let Some(retained) = standing.purge_retains {
+            let bounds = past.spares_within.as_ref().unwrap_or(&bounds);
             let spared =
-                Source::new(&files, standing.durable, &bounds, now).spared(retained).map_err(|it| it.to_string())?;
+                Source::new(&files, standing.durable, bounds, now).spared(retained).map_err(|it| it.to_string())?;
             past.spared.remove(&member);
-            past.spared
-                .extend(spared.snapshots.first().map(|zxid| (member, (this.life, standing.durable.journal, *zxid))));
+            let must_stay = |zxid: &&Zxid| this.disk.is_whole(**zxid) || !mark("a damaged snapshot need not be spared");
+            let oldest = spared.snapshots.iter().find(must_stay);
+            past.spared.extend(oldest.map(|zxid| (member, (this.life, standing.durable.journal, *zxid))));
             replica.on_spared(spared);
         }
         let claimed = if self.options.sabotage.is_some() { Some(standing.durable.through) } else { standing.committed };

@@ -1,9 +1,11 @@
 //! Questions about the past.
 
+use ringkeeper_history::Bounds;
 use ringkeeper_wire::base::{Acl, Id, Perms, open_acl};
 
 use super::script::create;
 use super::*;
+use crate::disk::Flip;
 use crate::protocol::Op;
 
 #[test]
@@ -124,6 +126,66 @@ fn a_power_cut_brings_back_a_purged_snapshot_without_its_segment() {
     });
 }
 
+#[test]
+fn a_swept_segment_awaits_reuse_until_the_next_synchronization() {
+    let plan = Plan { snapshots_only: true, segment_bytes: 128 << 10, ..calm() };
+    scenario(&plan, "a segment counts only in its own folder", Invariant(64), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        (0..10).try_for_each(|_| s.write(&[7; 30_000]))?;
+        s.snapshot(follower)?;
+        s.write(b"after the snapshot")?;
+        s.wait(200)?;
+        s.restart(follower)?;
+        s.settle()?;
+        s.write(b"into the new journal")?;
+        s.wait(200)?;
+        let recyclable = s.members[follower].disk.segment_ids()[0];
+        s.past.sweep_through(follower, recyclable);
+        s.isolate(follower);
+        s.write(b"missed")?;
+        s.wait(12_000)?;
+        s.heal();
+        s.settle()?;
+        s.write(b"later")?;
+        s.question_the_past()
+    });
+}
+
+#[test]
+fn a_purge_deletes_a_damaged_snapshot_that_the_history_would_spare() {
+    scenario(&Plan { retain_count: 1, ..calm() }, "a damaged snapshot need not be spared", Invariant(55), |s| {
+        s.past.spares_within = Some(Bounds::NONE);
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.snapshot(leader)?;
+        s.write(b"before the damaged snapshot")?;
+        let newest = s.snapshot(leader)?;
+        let disk = &mut s.members[leader].disk;
+        let offset = disk.snapshot(newest).expect("it is written").len() - 1;
+        disk.toggle(Flip::Snapshot { zxid: newest.0, offset, mask: 1 });
+        // So short a history needs only the newest snapshot.
+        s.past.spares_within = Some(Bounds { age_ms: 1, ..Bounds::NONE });
+        s.wait(2_000)
+    });
+}
+
+#[test]
+fn a_full_disk_is_cleared_just_after_spared_snapshots_have_made_room() {
+    let plan = Plan { retain_count: 1, filled_disks: true, ..calm() };
+    scenario(&plan, "a cleared disk may still seem full", Invariant(55), |s| {
+        s.past.spares_within = Some(Bounds::NONE);
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.snapshot(leader)?;
+        s.wait(2_000)?;
+        s.members[leader].filled_until = u64::MAX;
+        (0..4).try_for_each(|_| s.measure_room(leader))?;
+        s.clear_disks();
+        s.wait(2_000)
+    });
+}
+
 /// The limit of invariant 64: a member that believes its disk to be full gives up its past, and returns.
 #[test]
 fn a_snapshot_arrives_just_after_a_full_disk_is_cleared() {
@@ -196,7 +258,7 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
 #[test]
 fn an_abandoned_synchronization_leaves_a_link_to_a_segment_that_is_purged() {
     let plan = Plan { snapshots_only: true, ..calm() };
-    scenario(&plan, "an abandoned link is no segment", Invariant(55), |s| {
+    scenario(&plan, "a segment counts only in its own folder", Invariant(55), |s| {
         let [leader, follower, other] = s.roles();
         s.connect_to(leader)?;
         s.write(b"old")?;
