@@ -34,7 +34,10 @@ class Run:
                 building = pool.submit(self.build, again)
                 self.install()
                 building.result()
-                list(pool.map(self.step, self.steps))
+                for step in self.steps:
+                    if step.runs_alone:
+                        pool.submit(self.step, step).result()
+                list(pool.map(self.step, [step for step in self.steps if not step.runs_alone]))
             finally:
                 pool.shutdown(wait=False, cancel_futures=True)
                 self.processes.stop()

@@ -28,6 +28,8 @@ class Step:
     needs_server: bool = False
     on_lto: bool = False
     """Its server is the binary that is shipped."""
+    runs_alone: bool = False
+    """It needs all cores, and runs before the other steps."""
     must_count: bool = True
     """Without a count of cases in its output it has failed."""
 
@@ -119,7 +121,7 @@ STEPS = [
 NEW_SEED = os.environ.get("RINGKEEPER_FIRST", str(random.randrange(10**6, 10**12)))
 STEPS += [
     replace(suite("rehearsal", NIGHTLY, f"python3 tests/soak/rehearsal --seed {NEW_SEED}",
-                  "system debian venv jars39 chdb monitoring installing"), on_lto=True),
+                  "system debian venv jars39 chdb monitoring installing"), on_lto=True, runs_alone=True),
     replace(pytest("kernels", NIGHTLY, "", "guest", "tests/kernels"), on_lto=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
     *(replace(step, name=f"{step.name}-long", sizes=[NIGHTLY], arguments=["no_seed_breaks_a_promise", "--nocapture"],

@@ -57,13 +57,13 @@ class Outcomes(unittest.TestCase):
 
 
 class Runs(InFolder):
-    def last_lines(self, *chosen, judges_skips=False):
+    def last_lines(self, *chosen, judges_skips=False, jobs=1):
         installer = self.folder / "install"
         installer.write_text('#!/bin/sh\nexit "$1"\n')
         installer.chmod(0o755)
         with contextlib.redirect_stdout(io.StringIO()) as printed:
             report = Report(verbose=False, judges_skips=judges_skips)
-            Run(chosen, self.folder, report, installer).run(1, "tests/run")
+            Run(chosen, self.folder, report, installer).run(jobs, "tests/run")
             code = report.close()
         return code, printed.getvalue().split("The run took")[1].splitlines()[1:]
 
@@ -72,6 +72,12 @@ class Runs(InFolder):
         self.assertEqual(code, 1)
         self.assertEqual(lines, [f"FAILED: one, see {self.folder}/one.log; again: tests/run one",
                                  f"FAILED: three, see {self.folder}/three.log; again: tests/run three", "2 passed, 2 failed, 0 skipped"])
+
+    def test_a_step_that_runs_alone_ends_before_another_begins(self):
+        done = str(self.folder / "done")
+        alone = Step("alone", [], [["sleep", "0.2"], ["touch", done]], runs_alone=True, must_count=False)
+        code, lines = self.last_lines(Step("other", [], [["test", "-e", done]], must_count=False), alone, jobs=2)
+        self.assertEqual(code, 0, lines)
 
     def test_a_step_is_skipped_without_root_and_fails_with_its_install(self):
         code, lines = self.last_lines(Step("one", [], [GOOD], needs=["3"]))
