@@ -10,6 +10,8 @@ from outcome import Outcome, failed
 
 TAIL_LINES = 150
 FAILED_CASE = re.compile(r"^ *FAILED[: ].*|^test .* FAILED$", re.M)
+# Python ends a traceback with the cause.
+CAUSE = re.compile(r"Traceback \(most recent call last\):\n(?: .*\n)+(.+)")
 
 
 def unlisted_skips(name: str, outcome: Outcome) -> list[str]:
@@ -60,7 +62,8 @@ class Report:
         for result in self.results:
             if result.outcome.failed:
                 print(f"FAILED: {result.name}, see {result.log}; again: {result.again}")
-                for case in FAILED_CASE.findall(result.log.read_text(errors="replace") if result.log.exists() else "")[:5]:
+                log = result.log.read_text(errors="replace") if result.log.exists() else ""
+                for case in FAILED_CASE.findall(log)[:5] + CAUSE.findall(log)[-2:]:
                     print(f"    {case.strip()[:500]}")
         total = sum((result.outcome for result in self.results), Outcome())
         print(total, flush=True)

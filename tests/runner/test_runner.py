@@ -73,6 +73,10 @@ class Runs(InFolder):
         self.assertEqual(lines, [f"FAILED: one, see {self.folder}/one.log; again: tests/run one",
                                  f"FAILED: three, see {self.folder}/three.log; again: tests/run three", "2 passed, 2 failed, 0 skipped"])
 
+    def test_the_last_lines_name_the_cause_of_a_traceback(self):
+        _, lines = self.last_lines(Step("one", [], [["python3", "-c", "raise ValueError('no leader')"]]))
+        self.assertEqual(lines[1], "    ValueError: no leader")
+
     def test_a_step_that_runs_alone_ends_before_another_begins(self):
         done = str(self.folder / "done")
         alone = Step("alone", [], [["sleep", "0.2"], ["touch", done]], runs_alone=True, must_count=False)
