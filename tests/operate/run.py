@@ -24,7 +24,7 @@ CHECKS = [
     "members.bad_input", "members.leader_dies", "members.ok_to_stop",
     "lost.two_of_five", "lost.old_members_return", "lost.disagreement", "lost.damage", "lost.apache_survivor",
     "tuning.slow_requests", "tuning.slow_disk", "tuning.sighup",
-    "status.bad_days", "status.with_apache", "status.bundle", "profiles.precedence", "profiles.broken",
+    "status.bad_days", "status.with_apache", "status.other_ports", "status.bundle", "profiles.precedence", "profiles.broken",
 ]
 LONG = [
     "upstream.java rk", "upstream.java a39", "upstream.c rk,a39",

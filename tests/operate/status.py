@@ -28,7 +28,9 @@ def at(member):
 
 
 def until(condition, states, *words, says=(), user="super"):
-    """Asks until the ensemble is in this condition, its members have these states, and the findings have these texts."""
+    """Asks until the ensemble is in this condition, its members have these states, and the findings have these texts.
+
+    It takes two such answers in a row, since one answer may mix the states before and after a change."""
     last = None
 
     def is_so():
@@ -41,7 +43,7 @@ def until(condition, states, *words, says=(), user="super"):
         return last["condition"] == condition and found == sorted(states.split()) and all(text in out for text in says)
 
     try:
-        wait_for(f"status {words} is {condition} with {states} and {says}", is_so, LONG, 0.2)
+        wait_for(f"status {words} is {condition} with {states} and {says}", lambda: is_so() and is_so(), LONG, 0.2)
     except Failed as reason:
         raise Failed(f"{reason}; it is {json.dumps(last, indent=1)}") from None
     return last
@@ -106,7 +108,23 @@ def with_apache():
         found = until("degraded", "leader follower silent", "--server", cluster.hosts, "--admin", second.admin)
         expect([it["address"] for it in found["members"]] == [it.where for it in cluster.members], found)
         first.kill()
-        until("no quorum", "looking silent silent", "--server", cluster.hosts, "--admin", apache.admin)
+        alone = until("no quorum", "looking silent silent", "--server", cluster.hosts, "--admin", apache.admin, says=["1 of 3 voters"])
+        expect([it["address"] for it in alone["members"] if it["state"] == "looking"] == [apache.where], alone)
+    finally:
+        cluster.close()
+
+
+def other_ports():
+    """Each member has its own host and client port, and no line has that port. The survivor is Apache's."""
+    servers.command = partial(servers.command, jars=JETTY)
+    cluster = with_admin_ports(Cluster(kinds("rk,rk,a39"), heap="96m"))
+    for member in cluster.members:
+        member.host = f"127.0.0.{4 - member.sid}"
+    try:
+        cluster[3].launch()
+        found = until("no quorum", "looking silent silent", "--server", cluster.hosts, "--admin", cluster[3].admin,
+                      says=["1 of 3 voters", "at least 1 of the servers 1,2."])
+        expect([(it["id"], it["address"]) for it in found["members"]] == [(it.sid, it.where) for it in cluster.members], found)
     finally:
         cluster.close()
 

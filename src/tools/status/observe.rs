@@ -23,7 +23,7 @@ pub struct Observed {
     pub roll: Option<Roll>,
     /// The list is the one with which a server has started.
     pub is_list_old: bool,
-    /// The members; without a list, the given addresses.
+    /// The members; without a list, the given addresses. Members that cannot be told apart have no id.
     pub servers: Vec<Server>,
     /// Given addresses that are not those of a member.
     pub strangers: Vec<Server>,
@@ -238,6 +238,11 @@ impl Start<'_> {
                 && (has_listed_id || ports.values().any(|it| ask::is_same(self.options, it, &given.address)))
         };
         let mut strangers = self.given.iter().filter(|it| !is_listed(it)).map(stranger).collect();
+        for (_, server) in members.iter().zip(&mut servers).filter(|(it, _)| !has_exact_port(it, self.options)) {
+            if self.given.iter().all(|it| Some(&it.address) != server.address.as_ref()) {
+                match_by_host(server, &mut strangers);
+            }
+        }
         match_the_rest(&mut servers, &mut strangers);
         roll.answers.extend(servers.iter().filter_map(|it| Some((it.id?, it.srvr.answer.clone()))));
         Observed { roll: Some(roll), servers, strangers, ..Observed::default() }
@@ -270,9 +275,22 @@ fn stranger(given: &Given) -> Server {
     Server { id: None, address: Some(given.address.clone()), is_unknown: false, srvr: given.srvr.clone(), admin }
 }
 
+/// If a member's guessed port is silent, the only address left on its host is the better guess.
+fn match_by_host(server: &mut Server, strangers: &mut Vec<Server>) {
+    let host = |it: &Server| it.address.clone().map(|address| address.host);
+    if let [at] = Vec::from_iter((0..strangers.len()).filter(|at| host(&strangers[*at]) == host(server)))[..]
+        && server.srvr.text.is_empty()
+        && !strangers[at].srvr.serves()
+    {
+        let found = strangers.remove(at);
+        (server.address, server.srvr) = (found.address, found.srvr);
+    }
+}
+
 /// A server that does not serve cannot tell its id. If as many such addresses are left as members without one, they
-/// are theirs. None of them counts for a quorum, so a wrong match does not change that.
-fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>) {
+/// are theirs. None of them counts for a quorum, so a wrong match does not change that. If the addresses answer
+/// differently, a guess would send the operator to the wrong server, so those members are shown without ids.
+pub(super) fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>) {
     let unknown = Vec::from_iter(servers.iter_mut().filter(|it| it.is_unknown));
     if unknown.len() != strangers.len() || strangers.iter().any(|it| it.srvr.serves()) {
         return;
@@ -284,7 +302,12 @@ fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>) {
             (None, Srvr::silent(format!("none of {addresses} answers")))
         }
         all if all.iter().all(|it| it.srvr.answer == Answer::NotServing) => (None, all[0].srvr.clone()),
-        _ => return,
+        _ => {
+            for (server, stranger) in unknown.into_iter().zip(strangers.drain(..)) {
+                *server = Server { admin: Err("its id is not known".to_owned()), ..stranger };
+            }
+            return;
+        }
     };
     for server in unknown {
         (server.address, server.srvr, server.is_unknown) = (address.clone(), srvr.clone(), false);

@@ -71,6 +71,7 @@ impl Findings {
     }
 }
 
+const START_THE_REST: &str = "Start the members that are down, and check the network between them.";
 const RECOVER: &str = "If that is impossible: `ringkeeper help recover`";
 
 pub fn judge(observed: &Observed) -> Verdict {
@@ -114,7 +115,7 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
     if !has_quorum {
         found.add(Level::Problem, None, "clients cannot read, write or open sessions", way_to_quorum(observed, roll));
     }
-    for server in observed.servers.iter().filter(|it| it.id.is_some_and(|id| !roll.is_in_step(id))) {
+    for server in observed.servers.iter().filter(|it| it.id.is_none_or(|id| !roll.is_in_step(id))) {
         of_member(server, Some(roll), has_quorum, found);
     }
     for server in &observed.strangers {
@@ -123,6 +124,11 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
             false => (Level::Note, format!("is {}, and cannot be matched with a member", server.state())),
         };
         found.add(level, Some(server), what, "Check --server, and the list of members in that server's zoo.cfg.");
+    }
+    let unmatched = unmatched(observed, roll);
+    if !unmatched.is_empty() {
+        let what = format!("which address belongs to which of the servers {} is not known", listed(&unmatched));
+        found.add(Level::Note, None, what, "Add the client ports to the lines server.N in zoo.cfg.");
     }
     if observed.is_list_old {
         found.add(
@@ -146,14 +152,27 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
         found.add(Level::Note, None, "the members run different releases", "");
     }
     let in_step = voters.iter().filter(|id| roll.acknowledges(**id)).count();
-    let answering = observed.servers.iter().filter(|it| it.id.is_some_and(|id| roll.view.is_voter(id)));
-    let answering = answering.filter(|it| !it.srvr.text.is_empty()).count();
+    let answering = count_answers(observed, roll);
     let summary = match roll.leader() {
-        _ if !has_quorum => format!("{answering} of {} voters answer", voters.len()),
+        _ if !has_quorum => answering,
         Some((_, leader)) => format!("{in_step} of {} voters are in step, and server {leader} leads", voters.len()),
-        None => format!("{answering} of {} voters answer; the leader is not among them", voters.len()),
+        None => format!("{answering}; the leader is not among them"),
     };
     ((!has_quorum).then_some(Condition::NoQuorum), summary)
+}
+
+/// The members that are shown by their addresses alone.
+fn unmatched(observed: &Observed, roll: &Roll) -> Vec<ServerId> {
+    roll.view.members.keys().copied().filter(|id| observed.servers.iter().all(|it| it.id != Some(*id))).collect()
+}
+
+/// Counts the voters, or all members if an address may be a voter's or an observer's.
+fn count_answers(observed: &Observed, roll: &Roll) -> String {
+    let are_voters_known = unmatched(observed, roll).iter().all(|id| roll.view.is_voter(*id));
+    let counts = |it: &&Server| !are_voters_known || it.id.is_none_or(|id| roll.view.is_voter(id));
+    let counted = Vec::from_iter(observed.servers.iter().filter(counts));
+    let answering = counted.iter().filter(|it| !it.srvr.text.is_empty()).count();
+    format!("{answering} of {} {} answer", counted.len(), if are_voters_known { "voters" } else { "members" })
 }
 
 /// Members that cannot be asked from here may still vote, and a member that lags votes late.
@@ -182,6 +201,9 @@ fn way_to_quorum(observed: &Observed, roll: &Roll) -> String {
             false => "give --admin to see the members' own reasons, such as an empty disk or a rejected certificate",
         };
         return format!("Enough voters answer, so an election may be under way. If this persists, {next}.");
+    }
+    if unmatched(observed, roll).iter().any(|id| roll.view.is_voter(*id)) {
+        return format!("{START_THE_REST} {RECOVER}");
     }
     if missing.is_empty() {
         return "Too few voters have data. Mount the right disks. If the data is lost: `ringkeeper help recover`"
@@ -282,7 +304,7 @@ fn without_list(observed: &Observed, found: &mut Findings) -> Headline {
     let answering = observed.servers.iter().filter(|it| !it.srvr.text.is_empty()).count();
     let has_quorum = serving + standalone > 0;
     if !has_quorum {
-        let next = format!("Start the members that are down, and check the network between them. {RECOVER}");
+        let next = format!("{START_THE_REST} {RECOVER}");
         found.add(Level::Problem, None, "no server that answers has a leader", next);
     }
     observed.servers.iter().for_each(|it| of_member(it, None, has_quorum, found));

@@ -5,7 +5,7 @@ use ringkeeper_zab::View;
 use serde_json::json;
 
 use super::super::ask::Srvr;
-use super::super::observe::Admin;
+use super::super::observe::{Admin, match_the_rest};
 use super::super::screen;
 use super::*;
 use crate::admin::{AdminAddress, Identity};
@@ -59,6 +59,27 @@ fn each_state_has_its_condition_and_its_next_step() {
         let verdict = judge(&observed);
         let text = screen::text(&observed, &verdict, false);
         assert!(verdict.condition == condition && text.contains(words), "{states}:\n{text}");
+    }
+}
+
+#[test]
+fn an_address_that_tells_no_id_is_counted_and_no_id_is_guessed() {
+    for (members, addresses, last_is_observer, words) in [
+        ("unknown unknown unknown", "silent silent looking", false, "NO QUORUM: 1 of 3 voters answer"),
+        ("unknown unknown unknown", "silent looking looking", false, "server h1:2181 is unreachable"),
+        ("looking unknown unknown", "silent looking", false, "which of the servers 2,3 is not known"),
+        ("looking silent unknown unknown", "silent looking", true, "NO QUORUM: 2 of 4 members answer"),
+        ("leader follower follower unknown unknown", "silent looking", false, "Do not stop server 1,2,3."),
+        ("leader unknown unknown", "silent looking", false, "NO QUORUM: 2 of 3 voters answer"),
+    ] {
+        let mut observed = ensemble(members);
+        if last_is_observer {
+            observed.roll.as_mut().unwrap().view = ensemble("looking silent silent observer").roll.unwrap().view;
+        }
+        observed.strangers = ensemble(addresses).servers.into_iter().map(|it| Server { id: None, ..it }).collect();
+        match_the_rest(&mut observed.servers, &mut observed.strangers);
+        let text = screen::text(&observed, &judge(&observed), false);
+        assert!(text.contains(words) && !text.contains("not asked") && !text.contains("Bring back"), "{text}");
     }
 }
 
