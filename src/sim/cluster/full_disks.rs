@@ -84,6 +84,9 @@ impl<M: Machine> Cluster<M> {
                     return false;
                 }
                 recycle.iter().chain([segment]).for_each(|id| self.members[member].disk.delete_segment(*id));
+                if self.now < self.members[member].filled_until {
+                    self.standalone_expiry.on_no_room(self.now);
+                }
                 RoomNews::NoneForSegment
             }
             DiskEffect::SnapshotOpen { zxid } if self.lacks_files(member, 1) => RoomNews::NoneForSnapshot(*zxid),

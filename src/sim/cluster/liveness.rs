@@ -226,8 +226,16 @@ impl<M: Machine> Cluster<M> {
         let begun = self.now;
         // The member is away for a second at most. The leader is known, so this takes no longer than to find a new
         // leader.
-        let within_us = 1_000_000 + self.plan.fail_over_us();
+        let usual_us = 1_000_000 + self.plan.fail_over_us();
+        let mut within_us = usual_us;
         while !is_away || !self.serves(member) {
+            // A leader ends an epoch for a later promise only once in 5 s, and a hostile peer may have used that turn.
+            if self.members[member].epochs.accepted > self.ledger.reigns.keys().next_back().map(|epoch| epoch.0)
+                && self.members.iter().any(|it| it.faults.impersonated_at.is_some())
+                && mark("a forged promise delays a real one")
+            {
+                within_us = usual_us + (self.now - begun).min(5_000_000);
+            }
             // The leader cannot tell a silent hostile peer with its id from a member that waits for its disk
             // (`claims.rs`).
             let sync_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1000;

@@ -60,7 +60,7 @@ pub struct Wire {
 #[derive(Default)]
 pub struct Network {
     pub wires: BTreeMap<u64, Wire>,
-    wire_count: u64,
+    pub(super) wire_count: u64,
     /// The blocked paths: from which member to which.
     pub blocked: BTreeSet<(usize, usize)>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,

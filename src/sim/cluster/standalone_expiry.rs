@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringkeeper_state::mail::Connect;
 use ringkeeper_wire::base::{Origin, SessionId};
+use ringkeeper_wire::marks::mark;
 
 /// How much of a pause a server may count as awake time, in microseconds.
 const PAUSE_COUNTED_US: u64 = 250_000;
@@ -55,6 +56,8 @@ pub struct StandaloneExpiryChecker {
     /// When the pause under way ends, and what of it is in `skipped_least`.
     pause_ends: u64,
     pause_skipped_least: u64,
+    /// Until then the end of a session may wait for room in the journal.
+    lacks_room_until: u64,
 }
 
 impl StandaloneExpiryChecker {
@@ -71,6 +74,11 @@ impl StandaloneExpiryChecker {
         self.skipped += micros;
         self.skipped_least += self.pause_skipped_least;
         self.pause_ends = now + micros;
+    }
+
+    /// Another program has filled the disk, and the journal gets no segment.
+    pub fn on_no_room(&mut self, now: u64) {
+        self.lacks_room_until = now + MARGIN_US;
     }
 
     /// The pause under way ends early.
@@ -171,7 +179,9 @@ impl StandaloneExpiryChecker {
         let slack_us = 2 * tick_ms as u64 * 1000 + MARGIN_US;
         for (session, touch) in &self.sessions {
             let silent_us = least.saturating_sub(touch.least);
-            if silent_us > touch.timeout_most_ms as u64 * 1000 + slack_us {
+            if silent_us > touch.timeout_most_ms as u64 * 1000 + slack_us
+                && !(now < self.lacks_room_until && mark("an expiry waits for room in the journal"))
+            {
                 return Err(format!(
                     "session {session:#x} lives after {} ms of silence, its timeout is {} ms (invariant 19)",
                     silent_us / 1000,

@@ -146,6 +146,21 @@ fn a_snapshot_fails_after_it_has_taken_the_last_inode() {
 }
 
 #[test]
+fn a_session_expires_while_the_disk_of_a_standalone_server_is_full() {
+    let plan = Plan { votes: vec![true], ..calm() };
+    scenario(&plan, "an expiry waits for room in the journal", Invariant(19), |s| {
+        s.connect_for(0, 4_000)?;
+        s.members[0].filled_until = s.now + 20_000_000;
+        (0..4).for_each(|_| s.submit(set(FILLS_A_SEGMENT)));
+        s.wait(100)?;
+        s.abandon_connection();
+        s.wait(20_000)?;
+        let has_ended = |s: &Script| s.ledger.commits.model.sessions_at(i64::MAX).next().is_none();
+        s.within(1_000, 19, |s| s.until("the session ends", has_ended))
+    });
+}
+
+#[test]
 fn a_leaders_snapshot_takes_the_last_inode() {
     let plan =
         Plan { disk_bytes: Some(100 << 20), disk_files: Some(1_000), commit_log_count: 0, log_sync: false, ..calm() };

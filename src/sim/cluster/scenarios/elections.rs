@@ -1,5 +1,7 @@
 //! A minority that fails in the middle of an election, a hand-over or a reconfiguration.
 
+use ringkeeper_wire::base::Epoch;
+
 use super::script::{FOR_GOOD, set};
 use super::*;
 use crate::cluster::lasting_faults::LastingFault;
@@ -93,7 +95,7 @@ fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
         s.connect_to(leader)?;
         s.stop(observer);
         s.wait(1_000)?;
-        s.impersonate(observer)?;
+        s.impersonate(observer, Epoch::ZERO)?;
         s.boot(observer)?;
         s.must_come_back(observer, true, 100_000)
     });
@@ -209,6 +211,29 @@ fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch(
         s.settle()?;
         s.within(1_000, 46, |s| s.write(b"on the same connection"))
     });
+}
+
+#[test]
+fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
+    for (mark, invariant) in [("a forged promise delays a real one", 40), ("attempts at a role are paced", 65)] {
+        scenario(&Plan { votes: vec![true; 5], ..calm() }, mark, Invariant(invariant), |s| {
+            let ([leader, returning, absent], epoch) = (s.roles(), s.epoch());
+            s.connect_to(leader)?;
+            s.stop(absent);
+            s.stop(returning);
+            s.wait(1_000)?;
+            s.members[returning].epochs.accepted = Some(epoch.0 + 10);
+            s.impersonate(absent, epoch.next())?;
+            s.until("the leader begins another epoch", |s| s.epoch() > epoch)?;
+            let before = s.network.wire_count;
+            s.boot(returning)?;
+            s.must_come_back(returning, true, 100_000)?;
+            match s.network.wire_count - before {
+                ..=80 => Ok(()),
+                dials => Err(format!("the member has dialled {dials} times (invariant 65)")),
+            }
+        });
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl Script {
     /// Waits until all running members serve, and have leases.
     pub(super) fn settle(&mut self) -> Step {
         self.until("all members serve (invariant 39)", |s| {
-            s.members.iter().all(|it| it.server.is_none() || s.serves(it.id))
+            s.members.iter().all(|it| it.server.is_none() || s.serves(it.id)) || s.plan.is_standalone() && s.is_open(0)
         })?;
         self.wait(200)
     }
@@ -174,13 +174,13 @@ impl Script {
         self.run_until(self.now + 1)
     }
 
-    /// A hostile peer on an observer's machine asks the leader for a history in that observer's name, and then is silent.
-    pub(super) fn impersonate(&mut self, member: usize) -> Step {
+    /// A hostile peer on a member's machine asks the leader for a history in that member's name, and then is silent.
+    pub(super) fn impersonate(&mut self, member: usize, promised: Epoch) -> Step {
         let ([leader], link) = (self.roles(), self.network.take_call());
         let from = ([127, 0, 1, member as u8 + 1], 999).into();
         let info =
             LearnerInfo { server: ServerId(member as i64 + 1), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        let info = Packet::with(PacketKind::ObserverInfo, Zxid::ZERO, info.encode()).to_bytes();
+        let info = Packet::with(PacketKind::ObserverInfo, promised.begin(), info.encode()).to_bytes();
         let ack = Packet::with(PacketKind::AckEpoch, Zxid::ZERO, AckEpoch { current_epoch: -1 }.encode()).to_bytes();
         self.members[member].faults.impersonated_at = Some(self.now);
         self.peer_turn(leader, PeerNews::Accepted { link, port: PeerPort::Quorum, from })?;

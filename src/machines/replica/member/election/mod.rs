@@ -304,7 +304,7 @@ impl Member {
             let delay_ms = self.dialler.random_delay_ms(self.settings.observer_election_delay_ms);
             self.voting.pause_until(cx.now.mono.plus_ms(delay_ms));
         }
-        self.voting.pause_after_dispute(cx.now.mono);
+        self.voting.pause_after_lost_role(cx.now.mono);
         self.diagnostics.on_role_lost(why, cx.now);
         self.end_role(cx);
         if self.election_hold.is_on() {

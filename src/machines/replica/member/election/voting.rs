@@ -25,6 +25,11 @@ use crate::replica::{EmptyDisk, EnsembleSettings};
 /// Apache's does not: it must have lost the others by then, if they disagree, too.
 const DISPUTE_PAUSE_MS: u64 = 250;
 
+/// A member that cannot join its leader finds the same leader again at once. After a burst of lost roles, each further
+/// attempt waits, so that the member floods neither that leader nor its own log.
+const ATTEMPT_MS: u64 = 100;
+const ATTEMPTS_AT_ONCE: u64 = 20;
+
 /// How long an elected server waits for a quorum to come: its voters may have found a better one since. The time
 /// doubles with each term that fails, for members that are slow.
 const GATHER_MS_MAX: u64 = 1_000;
@@ -46,6 +51,8 @@ pub struct Voting {
     failed_terms: u32,
     /// This server does not look for a leader before this.
     paused_until: Instant,
+    /// When the attempts so far would be over, at one in [`ATTEMPT_MS`].
+    attempts_end: Instant,
     /// For each disputed leader: the transaction. Forgotten when an epoch begins for this member.
     disputes: BTreeMap<ServerId, Zxid>,
     /// The tree in memory has a disputed transaction, which the disk has not.
@@ -65,6 +72,7 @@ impl Voting {
             took_ms: 0,
             failed_terms: 0,
             paused_until: now,
+            attempts_end: now,
             disputes: BTreeMap::new(),
             is_tree_tainted: false,
         }
@@ -319,8 +327,14 @@ impl Voting {
         self.disputes.get(&leader).copied()
     }
 
-    pub fn pause_after_dispute(&mut self, now: Instant) {
-        let pause_ms = if self.disputes.is_empty() { 0 } else { DISPUTE_PAUSE_MS };
+    pub fn pause_after_lost_role(&mut self, now: Instant) {
+        self.attempts_end = self.attempts_end.max(now).plus_ms(ATTEMPT_MS);
+        let is_hasty = self.attempts_end.millis_since(now) > ATTEMPTS_AT_ONCE * ATTEMPT_MS;
+        let pause_ms = match self.disputes.is_empty() {
+            false => DISPUTE_PAUSE_MS,
+            true if is_hasty && mark("attempts at a role are paced") => ATTEMPT_MS,
+            true => 0,
+        };
         self.paused_until = self.paused_until.max(now.plus_ms(pause_ms));
     }
 
