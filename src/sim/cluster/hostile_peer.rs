@@ -28,6 +28,9 @@ enum Pose {
     /// With a voter's id the peer sends only packets that promise nothing.
     Voter,
     NonVoter,
+    /// In a scenario: the peer answers LEADERINFO and nothing else.
+    #[cfg(test)]
+    Scripted,
 }
 
 #[derive(Default)]
@@ -145,14 +148,20 @@ impl<M: Machine> Cluster<M> {
             return true;
         }
         hostile.received.push(bytes);
+        let ack_epoch = |last| Packet::with(PacketKind::AckEpoch, last, AckEpoch { current_epoch: -1 }.encode());
         let mut answers = Vec::new();
         while let Some(packet) = hostile.received.next() {
+            #[cfg(test)]
+            if hostile.pose == Pose::Scripted {
+                answers.extend((packet.kind == packets::LEADER_INFO).then(|| ack_epoch(Zxid::ZERO)));
+                continue;
+            }
             let is_begun = matches!(packet.kind, packets::LEADER_INFO | packets::NEW_LEADER);
             if is_begun && (hostile.pose == Pose::Voter || self.hostile_rng.chance(400)) {
                 answers.push(too_early(self.hostile_rng.below(3)));
             } else if packet.kind == packets::LEADER_INFO {
                 let last = Zxid(*self.hostile_rng.pick(&[-1, 0, 1 << 32, i64::MAX]));
-                answers.push(Packet::with(PacketKind::AckEpoch, last, AckEpoch { current_epoch: -1 }.encode()));
+                answers.push(ack_epoch(last));
             } else if packet.kind == packets::NEW_LEADER {
                 answers.push(Packet::bare(PacketKind::Ack, Zxid(packet.zxid)));
             }
@@ -188,6 +197,25 @@ impl<M: Machine> Cluster<M> {
         bytes
     }
 
+    fn note_impersonation(&mut self, member: usize) {
+        let times = &mut self.members[member].faults.impersonated_at;
+        *times = [Some(self.now), times[0]];
+    }
+
+    /// A peer on a member's machine asks the leader for a history in that member's name, and then is silent.
+    #[cfg(test)]
+    pub(super) fn impersonate(&mut self, leader: usize, member: usize, promised: i64) -> Result<(), String> {
+        let (link, port) = (self.network.take_call(), PeerPort::Quorum);
+        let info =
+            LearnerInfo { server: ServerId(member as i64 + 1), protocol_version: PROTOCOL_VERSION, config_version: 0 };
+        let info = Packet::with(PacketKind::ObserverInfo, Zxid::begin_of(promised), info.encode());
+        let hostile = HostileLink { port, received: PacketReader::default(), pose: Pose::Scripted, rest: Vec::new() };
+        self.hostile_peer.links.insert((leader, link), hostile);
+        self.note_impersonation(member);
+        self.peer_turn(leader, PeerNews::Accepted { link, port, from: ([127, 0, 1, member as u8 + 1], 999).into() })?;
+        self.hostile_sends(leader, link, &info.to_bytes())
+    }
+
     fn hostile_learner_info(&mut self) -> (Vec<u8>, Pose) {
         let rng = &mut self.hostile_rng;
         let server = match rng.chance(600) {
@@ -199,8 +227,8 @@ impl<M: Machine> Cluster<M> {
         let epoch = *rng.pick(&[0, 3, 1 << 19, i64::from(i32::MAX) - 1, i64::from(i32::MAX)]);
         let is_voter = usize::try_from(server.0 - 1)
             .is_ok_and(|index| self.plan.votes.get(index).is_some_and(|votes| *votes || self.plan.reconfigs));
-        if let Some(member) = usize::try_from(server.0 - 1).ok().and_then(|index| self.members.get_mut(index)) {
-            member.faults.impersonated_at = Some(self.now);
+        if let Some(member) = usize::try_from(server.0 - 1).ok().filter(|index| *index < self.members.len()) {
+            self.note_impersonation(member);
         }
         (
             Packet::with(kind, Zxid::begin_of(epoch), info.encode()).to_bytes().to_vec(),

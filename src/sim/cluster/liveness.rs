@@ -231,7 +231,7 @@ impl<M: Machine> Cluster<M> {
         while !is_away || !self.serves(member) {
             // A leader ends an epoch for a later promise only once in 5 s, and a hostile peer may have used that turn.
             if self.members[member].epochs.accepted > self.ledger.reigns.keys().next_back().map(|epoch| epoch.0)
-                && self.members.iter().any(|it| it.faults.impersonated_at.is_some())
+                && self.members.iter().any(|it| it.faults.impersonated_at[0].is_some())
                 && mark("a forged promise delays a real one")
             {
                 within_us = usual_us + (self.now - begun).min(5_000_000);
@@ -239,9 +239,13 @@ impl<M: Machine> Cluster<M> {
             // The leader cannot tell a silent hostile peer with its id from a member that waits for its disk
             // (`claims.rs`).
             let sync_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1000;
-            let is_taken = self.members[member].faults.impersonated_at.is_some_and(|at| at + sync_us > begun);
+            let [is_taken, is_taken_twice] =
+                self.members[member].faults.impersonated_at.map(|at| at.is_some_and(|at| at + sync_us > begun));
             let late_us = self.now.saturating_sub(begun + within_us);
-            if late_us > 0 && !(is_taken && late_us <= sync_us && mark("an impersonated member comes back late")) {
+            if late_us > 0
+                && !(is_taken && late_us <= sync_us && mark("an impersonated member comes back late"))
+                && !(is_taken_twice && late_us <= 2 * sync_us && mark("claims to an id are decided in their order"))
+            {
                 if self.serves(member) {
                     break; // The member lost its links between two epochs, and was back before its clients noticed.
                 }

@@ -135,8 +135,8 @@ pub struct PendingFaults {
     pub slow_us: u64,
     /// The same for a while, and until when.
     pub(super) slow_spell: Option<(u64, u64)>,
-    /// When a hostile peer last connected to a leader with this member's id.
-    pub impersonated_at: Option<u64>,
+    /// The last two times that a hostile peer connected to a leader with this member's id, the latest first.
+    pub impersonated_at: [Option<u64>; 2],
 }
 
 pub struct Member<M> {

@@ -1,7 +1,5 @@
 //! A minority that fails in the middle of an election, a hand-over or a reconfiguration.
 
-use ringkeeper_wire::base::Epoch;
-
 use super::script::{FOR_GOOD, set};
 use super::*;
 use crate::cluster::lasting_faults::LastingFault;
@@ -90,15 +88,22 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
 #[test]
 fn a_silent_hostile_peer_has_the_id_of_a_member_that_comes_back() {
     let plan = Plan { votes: vec![true, true, true, false], ..calm() };
-    scenario(&plan, "an impersonated member comes back late", Invariant(40), |s| {
-        let [leader, _, _, observer] = s.roles();
-        s.connect_to(leader)?;
-        s.stop(observer);
-        s.wait(1_000)?;
-        s.impersonate(observer, Epoch::ZERO)?;
-        s.boot(observer)?;
-        s.must_come_back(observer, true, 100_000)
-    });
+    for (links, mark) in
+        [(1, "an impersonated member comes back late"), (2, "claims to an id are decided in their order")]
+    {
+        scenario(&plan, mark, Invariant(40), |s| {
+            let [leader, _, _, observer] = s.roles();
+            s.connect_to(leader)?;
+            s.stop(observer);
+            s.wait(1_000)?;
+            for _ in 0..links {
+                s.impersonate(leader, observer, 0)?;
+                s.wait(1_000)?;
+            }
+            s.boot(observer)?;
+            s.must_come_back(observer, true, 100_000)
+        });
+    }
 }
 
 #[test]
@@ -223,7 +228,7 @@ fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
             s.stop(returning);
             s.wait(1_000)?;
             s.members[returning].epochs.accepted = Some(epoch.0 + 10);
-            s.impersonate(absent, epoch.next())?;
+            s.impersonate(leader, absent, epoch.0 + 1)?;
             s.until("the leader begins another epoch", |s| s.epoch() > epoch)?;
             let before = s.network.wire_count;
             s.boot(returning)?;

@@ -1,8 +1,7 @@
 //! The steps of a scenario. Members and clients are named by their indexes, and times are in milliseconds.
 
-use ringkeeper_machines::replica::{PeerNews, PeerPort, Replica};
+use ringkeeper_machines::replica::{PeerPort, Replica};
 use ringkeeper_wire::base::{Acl, Epoch, ServerId, Zxid};
-use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
 use ringkeeper_wire::marks;
 
 use crate::client::ClientState;
@@ -172,19 +171,6 @@ impl Script {
             }
         }
         self.run_until(self.now + 1)
-    }
-
-    /// A hostile peer on a member's machine asks the leader for a history in that member's name, and then is silent.
-    pub(super) fn impersonate(&mut self, member: usize, promised: Epoch) -> Step {
-        let ([leader], link) = (self.roles(), self.network.take_call());
-        let from = ([127, 0, 1, member as u8 + 1], 999).into();
-        let info =
-            LearnerInfo { server: ServerId(member as i64 + 1), protocol_version: PROTOCOL_VERSION, config_version: 0 };
-        let info = Packet::with(PacketKind::ObserverInfo, promised.begin(), info.encode()).to_bytes();
-        let ack = Packet::with(PacketKind::AckEpoch, Zxid::ZERO, AckEpoch { current_epoch: -1 }.encode()).to_bytes();
-        self.members[member].faults.impersonated_at = Some(self.now);
-        self.peer_turn(leader, PeerNews::Accepted { link, port: PeerPort::Quorum, from })?;
-        [info, ack].iter().try_for_each(|bytes| self.peer_turn(leader, PeerNews::Bytes { link, bytes }))
     }
 }
 
