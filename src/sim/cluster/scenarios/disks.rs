@@ -146,6 +146,25 @@ fn a_snapshot_fails_after_it_has_taken_the_last_inode() {
 }
 
 #[test]
+fn a_burst_reaches_a_newcomer_while_it_writes_its_epoch() {
+    let plan = Plan { disk_bytes: Some(100 << 20), disk_files: Some(14), doubts_empty_disks: true, ..calm() };
+    scenario(&plan, "a newcomer keeps the reserve", Invariant(29), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.stop(follower);
+        s.lose_disk(follower);
+        s.wait(1_000)?;
+        s.plan.epoch_file_us = 500_000;
+        s.boot(follower)?;
+        s.until("the newcomer has the data", |s| s.members[follower].logged > 0)?;
+        s.wait(50)?;
+        (0..20).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+        s.wait(5_000)?;
+        s.must_agree()
+    });
+}
+
+#[test]
 fn a_session_expires_while_the_disk_of_a_standalone_server_is_full() {
     let plan = Plan { votes: vec![true], ..calm() };
     scenario(&plan, "an expiry waits for room in the journal", Invariant(19), |s| {

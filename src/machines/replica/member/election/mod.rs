@@ -399,10 +399,12 @@ impl Member {
             (false, _) => core.zxids.committed.min(core.storage.snapshots.newest_but_one()),
         };
         let is_unadopted = has_lineage && self.is_unadopted(core);
+        // Proposals do not wait for the epoch file, and would take the room of this member's next snapshot.
+        let gets_lineage = !has_lineage && !self.epochs.are_written() && self.is_unadopted(core);
         let leeway = SpacePolicy {
             committed: (has_lineage && !self.learner_sync.reads_journal()).then_some(committed),
             may_snapshot: has_lineage && self.settings.logs() && !is_unadopted,
-            is_unadopted,
+            is_unadopted: is_unadopted || gets_lineage && mark("a newcomer keeps the reserve"),
         };
         core.disk().manage_space(leeway, cx.now, cx.out);
         if core.storage.snapshots.space.is_full() {
