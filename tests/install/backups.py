@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import signal
 import subprocess
 
@@ -55,7 +56,7 @@ def record(file):
     with empty_server() as (server, options):
         write_every_kind(server, PARTS[0])
         run(BINARY, "backup", "save", folder / "file", *options)
-        facts = {"file": lasting(server)}
+        facts = {"file": lasting(server), "label": re.search(r"identity=(\w+)", server.log.read_text())[1]}
         follow(folder / "followed", options, lambda: write_every_kind(server, PARTS[1]).set(PARTS[1], b"last").mzxid)
         facts["followed"] = lasting(server)
     profile(folder, "set", "prod", *(f"--{key}={value}" for key, value in PROFILE.items()))
@@ -71,7 +72,8 @@ def unpacked(file):
 
 def restores_whole(file, kind):
     folder, facts = unpacked(file)
-    run(BINARY, "backup", "verify", folder / kind)
+    verified = run(BINARY, "backup", "verify", folder / kind)
+    expect(facts.get("label", "") in verified, f"the backup has lost its label: {verified}")
     with empty_server() as (server, options):
         run(BINARY, "backup", "restore", folder / kind, "--yes", *options)
         expect((found := lasting(server)) == facts[kind] and found, f"the tree was {facts[kind]} and is {found}")

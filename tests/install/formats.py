@@ -5,7 +5,7 @@
     tests/install/formats.py record [NAME]    keeps those that $RINGKEEPER_BIN writes, by default under this version's name
 
 An archive has the four directories of directories.py. 0.1.0.tar.xz has one, of a member that was killed.
-Those in releases/backups/ have the files of backups.py.
+Those in releases/backups/ have the files of backups.py, and those in releases/earlier/ the directory of earlier.py.
 """
 
 import json
@@ -19,6 +19,7 @@ if __name__ == "__main__":
 
 import backups  # noqa: E402
 import directories  # noqa: E402
+import earlier  # noqa: E402
 from clients import connected  # noqa: E402
 
 KEPT = HERE / "releases"
@@ -59,11 +60,14 @@ def checks():
         name = file.name.removesuffix(".tar.xz")
         yield from ((f"the backup of {name} is restored, {kind}", partial(backups.restores_whole, file, kind)) for kind in ("file", "followed"))
         yield f"the profile of {name} is read", partial(backups.profile_is_read, file)
+    for file in sorted(KEPT.glob("earlier/*")):
+        yield f"the earlier history of {file.name.removesuffix('.tar.xz')} is read", partial(earlier.keeps_its_history, file)
 
 
 def record(name):
     directories.record(KEPT / f"{name}.tar.xz")
     backups.record(KEPT / f"backups/{name}.tar.xz")
+    earlier.record(KEPT / f"earlier/{name}.tar.xz")
 
 
 if __name__ == "__main__":

@@ -4,9 +4,10 @@
 In a checkout of the release, and then here:
 
     RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Z unstable-options --output-format json' cargo doc --workspace --lib --no-deps
-    tests/library/generate.py CHECKOUT/target/doc/ringkeeper.json tests/library/v0_2_0
+    tests/library/generate.py CHECKOUT/target/doc/ringkeeper.json tests/library/v0_3_0
 
-Then name the new folder in main.rs. A folder that exists is never written again: it is the promise.
+Then name the new folder in main.rs. It gets only the checks that no other folder has. A folder that exists is never written again:
+it is the promise.
 """
 
 import re
@@ -209,11 +210,13 @@ def main(source: Path, folder: Path) -> None:
     parts: dict[str, dict[str, None]] = defaultdict(dict)
     for path, number in sorted((path, number) for number, paths in crate.paths.items() for path in paths):
         parts[path.split("::")[1]] |= dict.fromkeys(checks(crate, number, path))
+    known = {line for file in folder.parent.glob("*/*.rs") for line in file.read_text().splitlines()}
+    parts = {part: new for part, found in parts.items() if (new := dict.fromkeys(it for it in found if it not in known))}
     folder.mkdir()
     for part, found in parts.items():
         head = f"//! Of `ringkeeper::{part}`. Written by generate.py; never edit it.\n\nuse crate::exact::*;\n\n"
         (folder / f"{part}.rs").write_text(head + "\n".join(found) + "\n")
-    head = f"//! The public library of {crate.json['crate_version']}. Written by generate.py; never edit it.\n\n"
+    head = f"//! What {crate.json['crate_version']} adds to the public library. Written by generate.py; never edit it.\n\n"
     (folder / "mod.rs").write_text(head + "".join(f"#[rustfmt::skip]\nmod {module};\n" for module in parts))
     print(f"{sum(map(len, crate.paths.values()))} paths, {sum(map(len, parts.values()))} checks")
 

@@ -10,3 +10,4 @@ mod at_20175c0;
 mod at_83794d1;
 mod exact;
 mod v0_2_0;
+mod v0_3_0;

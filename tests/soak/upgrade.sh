@@ -7,7 +7,7 @@
 # The way back to disk format 1 is tried with release 0.1, or with $RINGKEEPER_0_1_BIN.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(tests/lib/release.sh 82e9a5e3)}
+RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(tests/lib/release.sh 44b2b6b1)}
 first=${RINGKEEPER_0_1_BIN:-$(tests/lib/release.sh 20175c0)}
 if [ -z "${RINGKEEPER_BIN:-}" ]; then
     cargo build --release --locked

@@ -25,7 +25,7 @@ import programme  # noqa: E402
 import servers  # noqa: E402
 import skips  # noqa: E402
 
-RELEASE = "82e9a5e3"
+RELEASE = "44b2b6b1"
 
 
 def arguments():
