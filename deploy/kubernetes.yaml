@@ -152,7 +152,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: zookeeper
-          image: ringkeeper:0.3.0
+          image: ringkeeper:0.4.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:

@@ -41,3 +41,19 @@ jobs:
         with:
           name: logs
           path: target/test-logs
+
+  # The newest C library and compiler that Debian has.
+  newest-distribution:
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    container:
+      image: debian:testing
+      options: --privileged --init
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git rustup
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # cargo clones this repository.
+          persist-credentials: false
+      - run: git config --global --add safe.directory '*' && rustup default stable
+      - run: tests/install/newcomer.sh git

@@ -16,10 +16,10 @@ else
     echo "SKIPPED: advisories: https://github.com/rustsec/advisory-db cannot be reached from here"
 fi
 
-# Why .deny.toml lets two unsound crates in: glommio names them, and its code does not.
+# Why .deny.toml lets an unsound crate in: glommio names it, and its code does not.
 glommio=$(cargo metadata --locked --format-version 1 | python3 -c '
 import json, os, sys
-print(*(os.path.dirname(it["manifest_path"]) for it in json.load(sys.stdin)["packages"] if it["name"] == "glommio"))')
+print(*(os.path.dirname(it["manifest_path"]) for it in json.load(sys.stdin)["packages"] if it["name"] == "glommio-ng"))')
 if [ ! -d "$glommio/src" ] || grep -rnwE 'bitmaps|lockfree' "$glommio/src"; then
     echo "glommio calls a crate that is unsound: see the exceptions in .deny.toml" >&2
     exit 1

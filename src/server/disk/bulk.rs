@@ -30,7 +30,7 @@ use crate::executor::helper::News;
 use crate::executor::placement;
 use crate::executor::wake::Wake;
 
-/// glommio 0.9.0 goes to sleep with a task that is ready to run, if one of its timers expires just before it would run
+/// glommio goes to sleep with a task that is ready to run, if one of its timers expires just before it would run
 /// it. So its timer for time slices never does, and tasks give way by themselves. For the rare other case another thread
 /// wakes the executor at this interval.
 const NUDGE: Duration = Duration::from_millis(100);
@@ -228,7 +228,7 @@ async fn spawn_task((job, task, lane): (Job, Task, Lane), main: Waker) -> (glomm
     (task, alarm.await.expect("a task tells it first"))
 }
 
-/// The calling task's waker. One copy is never dropped, because glommio 0.9.0 may free a task that ends while another
+/// The calling task's waker. One copy is never dropped, because glommio may free a task that ends while another
 /// thread is dropping the last.
 async fn lasting_waker() -> Waker {
     let waker = future::poll_fn(|context| context.waker().clone().into()).await;

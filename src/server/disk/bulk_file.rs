@@ -4,8 +4,7 @@
 //! A write in a ring can outlive its killed process, and the lock of the directory. So only a [`NewFile`] is written
 //! that way: its inode is new, it gets its name after the last write has completed, and a start unlinks it unread.
 
-use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::fd::AsRawFd;
@@ -22,7 +21,6 @@ use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::limits::{BATCH_BYTES_MAX, BLOCK_BYTES};
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
-use tracing::instrument::WithSubscriber;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::bulk::Lane;
@@ -39,15 +37,6 @@ const READ_BYTES: usize = 1 << 20;
 
 /// More than a step of packing or of a check reads, unless one record is longer than a batch.
 const AHEAD_BYTES: u64 = BATCH_BYTES_MAX as u64 + (1 << 20);
-
-thread_local! {
-    /// The devices on which this thread's glommio has opened a file for writing only.
-    ///
-    /// With the first file of a device glommio tries a read, to choose the ring for all. If that works it takes the one
-    /// that it polls without ever sleeping, on a CPU that clients need. So the first file must be one that it cannot
-    /// read, and on other devices nothing is read through a ring.
-    static UNPOLLED: RefCell<BTreeSet<u64>> = RefCell::default();
-}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Access {
@@ -174,34 +163,26 @@ impl BulkFile {
 
 async fn open_in_ring(lane: &Lane, path: &Path, access: Access) -> Option<DmaFile> {
     let theirs = path.to_owned();
-    let device = lane.unblock(move || device_known_to_glommio(&theirs)).await?;
-    if access == Access::Read && !UNPOLLED.with_borrow(|devices| devices.contains(&device)) {
-        return None;
-    }
+    lane.unblock(move || suits_glommio(&theirs)).await.then_some(())?;
     let mut options = glommio::io::OpenOptions::new();
     options.read(access == Access::Read).write(access == Access::Write);
-    // glommio would log the read that is meant to fail as an error.
-    let file = options.dma_open(path).with_subscriber(tracing::Dispatch::none()).await.ok()?;
-    UNPOLLED.with_borrow_mut(|devices| devices.insert(device));
-    Some(file)
+    options.dma_open(path).await.ok()
 }
 
-/// The file's device, unless glommio 0.9.0 would panic at what it asks about it. It looks at the device with the minor
-/// number 0, which may be a partition without a queue, or hidden from this process.
-fn device_known_to_glommio(path: &Path) -> Option<u64> {
-    const NUMBERS: &str = "rotational minimum_io_size optimal_io_size logical_block_size physical_block_size \
-                           max_sectors_kb max_segment_size";
-    rustix::fs::statfs(path).ok()?;
-    let device = fs::metadata(path).ok()?.dev();
-    let folder = match fs::canonicalize(format!("/sys/dev/block/{}:0", rustix::fs::major(device))) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Some(device),
-        found => found.ok()?,
-    };
-    let fact = |name: &str| fs::read_to_string(folder.join("queue").join(name)).unwrap_or_default();
-    let is_known = NUMBERS.split(' ').all(|name| fact(name).trim_matches('\n').parse::<isize>().is_ok())
-        && ["write back", "write through"].contains(&fact("write_cache").trim_matches('\n'))
-        && fs::read_dir(folder.join("slaves")).is_ok();
-    is_known.then_some(device)
+/// glommio panics if `statfs` fails, or if the file's device is hidden from this process.
+fn suits_glommio(path: &Path) -> bool {
+    let (Ok(_), Ok(file)) = (rustix::fs::statfs(path), fs::metadata(path)) else { return false };
+    let (major, minor) = (rustix::fs::major(file.dev()), rustix::fs::minor(file.dev()));
+    match fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")) {
+        Ok(device) => !has_poll_queues(&device),
+        Err(error) => error.kind() == io::ErrorKind::NotFound,
+    }
+}
+
+/// glommio polls such a device without ever sleeping, on a CPU that clients need. A partition has its disk's queues.
+fn has_poll_queues(device: &Path) -> bool {
+    let io_poll = device.ancestors().find_map(|it| fs::read_to_string(it.join("queue/io_poll")).ok());
+    io_poll.is_some_and(|it| it.trim() != "0")
 }
 
 /// The kernel's error, without glommio's path in /proc.
@@ -454,5 +435,15 @@ mod tests {
             assert_eq!(matches!(file.file.way, Way::Ring(..)), uses_ring);
             file.close().await;
         });
+    }
+
+    #[test]
+    fn a_partition_has_the_poll_queues_of_its_disk() {
+        let disk = tempfile::tempdir().unwrap();
+        fs::create_dir(disk.path().join("queue")).unwrap();
+        for (io_poll, is_polled) in [("0\n", false), ("1\n", true)] {
+            fs::write(disk.path().join("queue/io_poll"), io_poll).unwrap();
+            assert_eq!(has_poll_queues(&disk.path().join("nvme0n1p1")), is_polled);
+        }
     }
 }

@@ -75,7 +75,8 @@ pub fn glommio_executor(cpu: Option<usize>) -> Option<LocalExecutor> {
     glommio_may_start().then(|| builder.make().ok())?
 }
 
-/// Whether io_uring has the features of Linux 5.8. Without them glommio 0.9.0 ends the process.
+/// Whether io_uring has the features of Linux 5.8, and may be entered. glommio's own probe never enters a ring, and
+/// its executor panics if that fails.
 fn glommio_may_start() -> bool {
     let knows_enough = || {
         let ring = IoUring::new(2)?;
