@@ -3,7 +3,7 @@
 //! Without TLS these ports trust every connection. So a caller's address must be that of a member in the list of
 //! servers; any other caller must authenticate (`unauthenticated.rs`). The addresses of a name change, so a call from
 //! an unknown address causes a new lookup of all names, away from the executor, and the caller waits for it. Each name
-//! is looked up at most once a second.
+//! is looked up at most once a second. Dials use these addresses, too.
 //!
 //! | the list of servers says | who may call |
 //! |---|---|
@@ -37,9 +37,9 @@ pub struct Allowed {
 
 /// The allowed addresses, and the callers that wait for a lookup of names.
 pub struct Allowlist {
+    members: BTreeMap<String, Host>,
     /// `None`: from everywhere.
-    members: Option<BTreeMap<String, Host>>,
-    networks: Vec<IpNet>,
+    networks: Option<Vec<IpNet>>,
     waiting: VecDeque<Caller>,
 }
 
@@ -50,6 +50,12 @@ struct Host {
     /// When its name was looked up last; `None` also if it is no name.
     looked_up: Option<Instant>,
     is_resolving: bool,
+}
+
+impl Host {
+    fn was_never_looked_up(&self) -> bool {
+        self.addresses.is_empty() && self.looked_up.is_none()
+    }
 }
 
 /// A caller that waits until names have been looked up.
@@ -73,6 +79,10 @@ const LOOKUP_INTERVAL_MS: u64 = 1_000;
 pub const WAITING_MAX: usize = 32;
 const WAIT_MS: u64 = 5_000;
 
+fn is_name(host: &str) -> bool {
+    host.parse::<IpAddr>().is_err()
+}
+
 fn is_local(address: &IpAddr) -> bool {
     address.is_loopback() || address.is_unspecified()
 }
@@ -83,9 +93,7 @@ fn is_usual_loopback(address: IpAddr) -> bool {
 
 impl Allowlist {
     pub fn new(allowed: Allowed) -> Allowlist {
-        let members = allowed.networks.is_some().then(BTreeMap::new);
-        let mut callers =
-            Allowlist { members, networks: allowed.networks.unwrap_or_default(), waiting: VecDeque::new() };
+        let mut callers = Allowlist { members: BTreeMap::new(), networks: allowed.networks, waiting: VecDeque::new() };
         callers.admit(allowed.hosts);
         callers
     }
@@ -93,28 +101,27 @@ impl Allowlist {
     /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be
     /// able to learn that it was removed.
     pub fn admit(&mut self, hosts: Vec<String>) {
-        let Some(members) = &mut self.members else { return };
         for host in hosts {
             let addresses = host.parse().into_iter().collect();
-            members.entry(host).or_insert(Host { addresses, ..Host::default() });
+            self.members.entry(host).or_insert(Host { addresses, ..Host::default() });
         }
     }
 
     /// Whether [`Allowlist::admit`] would change nothing.
     pub fn knows_all(&self, hosts: &[String]) -> bool {
-        self.members.as_ref().is_none_or(|members| hosts.iter().all(|host| members.contains_key(host)))
+        self.networks.is_none() || hosts.iter().all(|host| self.members.contains_key(host))
     }
 
     /// Whether a connection from there is taken, as far as is known.
     fn admits(&self, from: IpAddr) -> bool {
-        self.members.is_none()
-            || self.hosts_at(from).next().is_some()
-            || self.networks.iter().any(|network| network.contains(&from.to_canonical()))
+        let Some(networks) = &self.networks else { return true };
+        self.hosts_at(from).next().is_some()
+            || networks.iter().any(|network| network.contains(&from.to_canonical()))
             || self.is_own_loopback(from.to_canonical())
     }
 
     fn is_own_loopback(&self, from: IpAddr) -> bool {
-        let mut listed = self.members.iter().flatten().flat_map(|(_, host)| &host.addresses);
+        let mut listed = self.members.values().flat_map(|host| &host.addresses);
         from.is_loopback() && (is_usual_loopback(from) || listed.any(|address| !is_local(address)))
     }
 
@@ -122,15 +129,19 @@ impl Allowlist {
     fn hosts_at(&self, from: IpAddr) -> impl Iterator<Item = &String> {
         let from = from.to_canonical();
         let is_its = move |address: &IpAddr| *address == from || is_usual_loopback(from) && is_local(address);
-        let members = self.members.iter().flatten();
-        members.filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
+        self.members.iter().filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
     }
 
     /// The listed host names for a caller's address. A caller from another address may be any member, and gets all
-    /// names.
+    /// names, unless every address may call.
     pub fn names_of(&self, from: IpAddr) -> Vec<String> {
         let names: Vec<String> = self.hosts_at(from).cloned().collect();
-        if names.is_empty() { self.members.iter().flat_map(BTreeMap::keys).cloned().collect() } else { names }
+        if names.is_empty() && self.networks.is_some() { self.members.keys().cloned().collect() } else { names }
+    }
+
+    /// The addresses that a listed name had at its last successful lookup.
+    pub fn last_addresses(&self, name: &str) -> &[IpAddr] {
+        self.members.get(name).map_or(&[], |host| &host.addresses)
     }
 
     /// Checks a new caller. `None`: the verdict must wait for a lookup of names; see [`Allowlist::next_verdict`].
@@ -144,10 +155,13 @@ impl Allowlist {
     ) -> Option<Verdict> {
         let caller = Caller { stream, from, port, since: now };
         let ip = from.ip().to_canonical();
+        // Also for a caller that needs no lookup: this member may have to dial it when the name server is down.
+        if self.hosts_at(ip).next().is_none() || self.members.values().any(Host::was_never_looked_up) {
+            self.look_up(now, names);
+        }
         if self.admits(ip) || !ip.is_loopback() && routes::is_own(ip) {
             return Some(Verdict::Admitted(caller));
         }
-        self.look_up(now, names);
         if !self.any_resolving() || self.waiting.len() >= WAITING_MAX {
             return Some(Verdict::Unknown(caller));
         }
@@ -156,9 +170,9 @@ impl Allowlist {
     }
 
     fn look_up(&mut self, now: Instant, names: &Resolver) {
-        for (name, host) in self.members.iter_mut().flatten() {
+        for (name, host) in &mut self.members {
             let is_fresh = host.looked_up.is_some_and(|looked_up| now.millis_since(looked_up) < LOOKUP_INTERVAL_MS);
-            if !host.is_resolving && !is_fresh && name.parse::<IpAddr>().is_err() {
+            if !host.is_resolving && !is_fresh && is_name(name) {
                 (host.looked_up, host.is_resolving) = (Some(now), true);
                 names.submit((LookupFor::Caller, PeerAddress { host: name.clone(), port: 0 }));
             }
@@ -166,15 +180,20 @@ impl Allowlist {
     }
 
     fn any_resolving(&self) -> bool {
-        self.members.iter().flatten().any(|(_, host)| host.is_resolving)
+        self.members.values().any(|host| host.is_resolving)
     }
 
     /// A name was looked up, for whatever reason.
     pub fn on_answer(&mut self, asker: LookupFor, name: &str, found: &Result<Vec<SocketAddr>, String>) {
-        let Some(host) = self.members.as_mut().and_then(|members| members.get_mut(name)) else { return };
+        let Some(host) = self.members.get_mut(name) else { return };
         host.is_resolving &= asker != LookupFor::Caller;
-        if let Ok(found) = found {
-            host.addresses = found.iter().map(|address| address.ip().to_canonical()).collect();
+        let Ok(found) = found else { return };
+        let mut gained = Vec::from_iter(found.iter().map(|address| address.ip().to_canonical()));
+        let before = std::mem::replace(&mut host.addresses, gained.clone());
+        gained.retain(|address| !before.is_empty() && !before.contains(address));
+        // A member has moved to where another one was, whose name may have no record at present.
+        for (_, other) in self.members.iter_mut().filter(|(other, _)| *other != name && is_name(other)) {
+            other.addresses.retain(|address| !gained.contains(address));
         }
     }
 
@@ -245,5 +264,19 @@ mod tests {
         names.on_answer(LookupFor::Caller, "zk2", &found("10.0.0.3"));
         assert!(admits(&names, "10.0.0.3") && !admits(&names, "10.0.0.2"));
         assert_eq!(names.names_of("::ffff:10.0.0.3".parse().unwrap()), ["zk2"]);
+    }
+
+    #[test]
+    fn a_name_loses_the_address_to_which_another_one_moves() {
+        let mut names = callers(&["zk1", "zk2", "zk3"], &[]);
+        let mut answer = |name, last| {
+            names.on_answer(LookupFor::Caller, name, &Ok(vec![([10, 0, 0, last], 0).into()]));
+            ["zk1", "zk2", "zk3"].map(|name| names.last_addresses(name).len())
+        };
+        answer("zk1", 1);
+        answer("zk2", 2);
+        assert_eq!(answer("zk3", 1), [1, 1, 1], "names may share a host");
+        assert_eq!(answer("zk3", 2), [1, 0, 1]);
+        assert_eq!(answer("zk2", 2), [1, 1, 1]);
     }
 }

@@ -5,6 +5,9 @@
 //!
 //! Members know each other by their listed addresses, so a dial begins at this member's. Where that cannot be bound, or
 //! leads nowhere, the kernel's choice is tried next.
+//!
+//! A name's last addresses are dialled at once, beside a new lookup. They may belong to another server by now, so the
+//! lookup gets a moment to object before anything is sent. If it objects later, the link ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -29,8 +32,11 @@ pub struct Dial {
     pub hosts: Vec<String>,
     /// Names not yet answered.
     pub names: usize,
-    /// Connections under way: their number at the poller, and the socket.
-    pub attempts: Vec<(u32, TcpStream)>,
+    /// Until then a dial of last addresses waits for these names, before it succeeds or fails.
+    pub lookups_due: Option<Instant>,
+    has_last_addresses: bool,
+    /// Connections under way: their number at the poller, the socket, and where it leads.
+    pub attempts: Vec<(u32, TcpStream, SocketAddr)>,
     /// Further candidates, in case the first do not answer.
     pub later: VecDeque<Candidate>,
     pub last_start: Instant,
@@ -47,6 +53,9 @@ pub enum Candidate {
 /// How long an address of a name has before the next is tried beside it.
 pub const STAGGER_MS: u64 = 250;
 
+/// A healthy name server answers within this time.
+pub const LOOKUP_MS: u64 = 100;
+
 impl Dial {
     pub fn new(to: &[PeerAddress], now: Instant, timeout_ms: u64) -> Dial {
         Dial {
@@ -54,6 +63,8 @@ impl Dial {
             timeout_ms,
             hosts: to.iter().map(|address| address.host.clone()).collect(),
             names: 0,
+            lookups_due: None,
+            has_last_addresses: false,
             attempts: Vec::new(),
             later: VecDeque::new(),
             last_start: now,
@@ -62,7 +73,8 @@ impl Dial {
 
     /// Nothing can come of it any more.
     pub fn is_exhausted(&self) -> bool {
-        self.names == 0 && self.attempts.is_empty() && self.later.is_empty()
+        let awaits_names = self.names > 0 && (self.lookups_due.is_some() || !self.has_last_addresses);
+        !awaits_names && self.attempts.is_empty() && self.later.is_empty()
     }
 }
 
@@ -121,8 +133,17 @@ impl Peers {
             if let Ok(ip) = address.host.parse() {
                 self.attempt(id, Candidate::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
             } else {
-                let Some(dial) = dialling(&mut self.links, id) else { return };
+                let last = self.allowlist.last_addresses(&address.host).iter();
+                let last = Vec::from_iter(last.map(|ip| SocketAddr::new(*ip, address.port)));
+                let Some(Link { state: LinkState::Dialling(dial), unconfirmed, .. }) = self.links.get_mut(&id) else {
+                    return;
+                };
                 dial.names += 1;
+                if !last.is_empty() {
+                    (dial.has_last_addresses, dial.lookups_due) = (true, Some(now.mono.plus_ms(LOOKUP_MS)));
+                }
+                unconfirmed.extend(last.iter().map(|at| (address.clone(), *at)));
+                self.attempt_in_turn(id, last, poller, now.mono);
                 self.resolver.submit((LookupFor::Dial(id), address));
             }
         }
@@ -133,27 +154,50 @@ impl Peers {
         for answer in self.resolver.take_news() {
             self.allowlist.on_answer(answer.asker, &answer.asked.host, &answer.found);
             let LookupFor::Dial(link) = answer.asker else { continue };
-            // Nobody waits for it once the dial has ended some other way.
-            let Some(dial) = dialling(&mut self.links, link) else { continue };
-            dial.names -= 1;
-            match answer.found {
-                Ok(found) => {
-                    let mut found = found.into_iter().map(Candidate::Listed);
-                    let first = found.next();
-                    dial.later.extend(found);
-                    if let Some(first) = first {
-                        self.attempt(link, first, poller, now.mono);
-                    }
-                }
-                Err(why) => {
-                    let host = &answer.asked.host;
-                    warn_throttled(&mut self.warnings, now, "RK3002", || {
-                        format!("the host of a member, {host}, has no address: {why}; correct the server line or DNS")
-                    });
-                    self.note_failure(link, format!("the name cannot be looked up: {why}"));
-                }
+            self.on_lookup(link, &answer.asked, answer.found, poller, now);
+        }
+    }
+
+    fn on_lookup(
+        &mut self,
+        id: LinkId,
+        asked: &PeerAddress,
+        found: Result<Vec<SocketAddr>, String>,
+        poller: &Poller,
+        now: Now,
+    ) {
+        if let Err(why) = &found {
+            warn_throttled(&mut self.warnings, now, "RK3002", || {
+                format!("the host of a member, {}, has no address: {why}; correct the server line or DNS", asked.host)
+            });
+        }
+        let Some(link) = self.links.get_mut(&id) else { return };
+        let tried = Vec::from_iter(link.unconfirmed.extract_if(.., |(name, _)| name == asked).map(|(_, at)| at));
+        let is_stale = |at: &SocketAddr| tried.contains(at) && found.as_ref().is_ok_and(|found| !found.contains(at));
+        let LinkState::Dialling(dial) = &mut link.state else {
+            if tried.iter().any(is_stale) && !matches!(link.state, LinkState::Lost) {
+                self.fail_link(id);
             }
-            self.fail_if_exhausted(link);
+            return;
+        };
+        dial.names -= 1;
+        dial.later.retain(|(Candidate::Listed(at) | Candidate::Usual(at))| !is_stale(at));
+        for (serial, ..) in dial.attempts.extract_if(.., |(_, _, at)| is_stale(at)) {
+            self.owners.remove(&serial);
+        }
+        match found {
+            Ok(found) => self.attempt_in_turn(id, found.into_iter().filter(|at| !tried.contains(at)), poller, now.mono),
+            Err(why) => self.note_failure(id, format!("the name cannot be looked up: {why}")),
+        }
+        self.woken.push(id);
+    }
+
+    /// Tries the first address of a name, and holds the others back.
+    fn attempt_in_turn(&mut self, id: LinkId, to: impl IntoIterator<Item = SocketAddr>, poller: &Poller, now: Instant) {
+        let mut candidates = to.into_iter().map(Candidate::Listed);
+        if let (Some(first), Some(dial)) = (candidates.next(), dialling(&mut self.links, id)) {
+            dial.later.extend(candidates);
+            self.attempt(id, first, poller, now);
         }
     }
 
@@ -179,7 +223,7 @@ impl Peers {
             return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
-        dial.attempts.push((serial, stream));
+        dial.attempts.push((serial, stream, to));
     }
 
     /// Tries the next address that was held back; loses the link if there is none and nothing else is left to wait for.
@@ -201,7 +245,7 @@ impl Peers {
             let Some(dial) = dialling(&mut self.links, id) else { continue };
             let mut won = None;
             let mut failed = Vec::new();
-            dial.attempts.retain_mut(|(serial, stream)| match outcome(stream) {
+            dial.attempts.retain_mut(|(serial, stream, _)| match outcome(stream) {
                 None => true,
                 Some(Ok(())) if won.is_none() => {
                     won = Some(*serial);
@@ -213,13 +257,15 @@ impl Peers {
                     false
                 }
             });
+            let may_speak = dial.names == 0 || dial.lookups_due.is_none();
             for (serial, error) in &failed {
                 self.owners.remove(serial);
                 self.note_failure(id, error_text(error));
             }
             match won {
-                Some(serial) => self.connected(id, serial, now.mono),
-                None if failed.is_empty() => {}
+                Some(serial) if may_speak => self.connected(id, serial, now.mono),
+                Some(_) => {}
+                None if failed.is_empty() => self.fail_if_exhausted(id),
                 None => self.start_next(id, poller, now.mono),
             }
         }
@@ -230,7 +276,8 @@ impl Peers {
         let LinkState::Dialling(dial) = std::mem::replace(&mut link.state, LinkState::Lost) else {
             unreachable!("only a dial has attempts")
         };
-        for (other, stream) in dial.attempts {
+        link.unconfirmed.retain(|(_, at)| dial.attempts.iter().any(|(won, _, to)| (*won, to) == (serial, at)));
+        for (other, stream, _) in dial.attempts {
             if other != serial {
                 self.owners.remove(&other);
                 continue;

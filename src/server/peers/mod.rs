@@ -36,7 +36,7 @@ mod unauthenticated;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 
 pub use allowlist::{Allowed, Allowlist};
 use dial::Dial;
@@ -47,7 +47,7 @@ pub use rebind::{RebindSetup, Rebinder, Rebound};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_wire::base::{Epoch, LinkId, Now, Throttle};
+use ringkeeper_wire::base::{Epoch, LinkId, Now, PeerAddress, Throttle};
 pub use sasl::SaslGuard;
 pub use tls::{PeerTlsSettings, TlsHandshaker};
 
@@ -123,11 +123,13 @@ struct Link {
     reports_drained: bool,
     /// The last failure of a dial that has not connected.
     failure: Option<String>,
+    /// The last addresses of names that this link uses, while their new lookups are under way.
+    unconfirmed: Vec<(PeerAddress, SocketAddr)>,
 }
 
 impl Link {
     fn new(state: LinkState) -> Link {
-        Link { state, output: Output::default(), reports_drained: false, failure: None }
+        Link { state, output: Output::default(), reports_drained: false, failure: None, unconfirmed: Vec::new() }
     }
 }
 
@@ -367,8 +369,11 @@ impl Peers {
     pub fn on_tick(&mut self, poller: &Poller, now: Now) {
         let mut late = Vec::new();
         let mut next = Vec::new();
-        for (&id, link) in &self.links {
-            let LinkState::Dialling(dial) = &link.state else { continue };
+        for (&id, link) in &mut self.links {
+            let LinkState::Dialling(dial) = &mut link.state else { continue };
+            if dial.lookups_due.take_if(|due| now.mono >= *due).is_some() {
+                self.woken.push(id);
+            }
             if now.mono >= dial.deadline {
                 late.push(id);
             } else if !dial.later.is_empty() && now.mono.millis_since(dial.last_start) >= dial::STAGGER_MS {

@@ -2,6 +2,7 @@
 
 mod allowlist;
 mod driver;
+mod last_addresses;
 mod tls;
 
 use std::io::Read;

@@ -287,7 +287,7 @@ impl Peers {
     fn release(&mut self, id: LinkId, state: LinkState) -> Option<Conn> {
         match state {
             LinkState::Lost => {}
-            LinkState::Dialling(dial) => dial.attempts.iter().for_each(|(serial, _)| _ = self.owners.remove(serial)),
+            LinkState::Dialling(dial) => dial.attempts.iter().for_each(|(serial, ..)| _ = self.owners.remove(serial)),
             LinkState::Handshaking { serial } => _ = self.owners.remove(&serial),
             LinkState::Open(conn) => {
                 // Accepted links have odd ids.
