@@ -151,7 +151,9 @@ pub(super) async fn children(user: User, Query(page): Query<Page>) -> Answer {
     let names = if parent.stat.num_children as u32 <= limits::CONSOLE_SLICE {
         Arc::new(list(console, &parent).await?)
     } else {
-        let is_unchanged = |names: &Names| names.pzxid == parent.stat.pzxid;
+        // Once Apache's counter of children is full, a create does not raise the pzxid.
+        let is_unchanged =
+            |names: &Names| (names.pzxid, names.places.len() as i32) == (parent.stat.pzxid, parent.stat.num_children);
         console
             .state
             .names

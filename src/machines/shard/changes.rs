@@ -119,7 +119,7 @@ impl ChangeHandler<'_> {
                 self.committed.tree.absorb(change);
                 self.count_write(change, node, node.data_len());
                 self.count_ttl(node, Counter::TtlNodeCreatedCount);
-                self.committed.listings.on_changed(node.path_bytes(), true, *parent_pzxid);
+                self.committed.listings.on_changed(node.path_bytes(), true, zxid, *parent_pzxid);
                 if !self.clients.watches.is_empty() {
                     self.reborrow().fire(EventKind::NodeCreated, node.path(), zxid, now, out);
                     self.reborrow().fire_parent(node.path(), zxid, now, out);
@@ -133,7 +133,7 @@ impl ChangeHandler<'_> {
                 self.committed.tree.absorb(change);
                 self.count_write(change, node, 0);
                 self.count_ttl(node, Counter::TtlNodeDeletedCount);
-                self.committed.listings.on_changed(node.path_bytes(), false, *parent_pzxid);
+                self.committed.listings.on_changed(node.path_bytes(), false, zxid, *parent_pzxid);
             }
             Change::SetData { node, .. } => {
                 self.committed.tree.absorb(change);

@@ -316,7 +316,10 @@ impl<'a> Reading<'a> {
         let listed = listings.get(tree, &parent, list.claim, &mut slice, self.now);
         self.cost += ENTRY + slice.spent as Cost * SORTING;
         match listed {
-            Listed::Ready(names) if parent.pzxid() == list.stat.pzxid => {
+            // A delete raises the pzxid. A create may not, but it raises the count.
+            Listed::Ready(names)
+                if (parent.pzxid(), names.count() as i32) == (list.stat.pzxid, list.stat.num_children) =>
+            {
                 self.progress.child_count += names.count();
                 let result = self.progress.succeed();
                 self.cost += budget::bytes(result.names(names));

@@ -8,7 +8,7 @@ use ringkeeper_wire::base::Zxid;
 
 use super::{ParentPath, SortedNames};
 
-/// How often the shards' trees have been replaced, and the parent's pzxid. Together they determine its children.
+/// `Listings::generation` and the parent's pzxid. Every transaction that changes the children raises one of them.
 pub(super) type Version = (u64, Zxid);
 
 type Offers = BTreeMap<ParentPath, (Version, Weak<SortedNames>)>;
@@ -22,10 +22,10 @@ impl NameExchange {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn get(&self, path: &[u8], wanted: RangeInclusive<Version>) -> Option<(Zxid, Arc<SortedNames>)> {
+    pub(super) fn get(&self, path: &[u8], wanted: RangeInclusive<Version>) -> Option<(Version, Arc<SortedNames>)> {
         let offers = self.offers();
-        let ((_, pzxid), names) = offers.get(path).filter(|(version, _)| wanted.contains(version))?;
-        Some((*pzxid, names.upgrade()?))
+        let (version, names) = offers.get(path).filter(|(version, _)| wanted.contains(version))?;
+        Some((*version, names.upgrade()?))
     }
 
     /// Returns another shard's names, if that has offered the same version first.

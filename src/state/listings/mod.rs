@@ -90,7 +90,7 @@ pub struct Listings {
     memory: usize,
     memory_max: usize,
     exchange: Option<NameExchange>,
-    /// How often the tree has been replaced.
+    /// Counts the changes that no pzxid shows: a replaced tree, or a create at which Apache's counter is full.
     generation: u64,
 }
 
@@ -115,9 +115,12 @@ impl Listings {
         self.memory
     }
 
-    /// The znode `child` was created or deleted. `pzxid`: that of its parent afterwards.
+    /// The znode `child` was created or deleted at `zxid`. `pzxid`: that of its parent afterwards.
     #[inline]
-    pub fn on_changed(&mut self, child: &[u8], exists: bool, pzxid: Zxid) {
+    pub fn on_changed(&mut self, child: &[u8], exists: bool, zxid: Zxid, pzxid: Zxid) {
+        if pzxid != zxid {
+            self.generation += 1;
+        }
         if !self.parents.is_empty() {
             self.note(child, exists, pzxid);
         }
@@ -126,7 +129,7 @@ impl Listings {
     fn note(&mut self, child: &[u8], exists: bool, pzxid: Zxid) {
         let Some(path) = path::parent_of_bytes(child) else { return };
         let Some(listed) = self.parents.find_mut(self.hash.of_bytes(path), |it| *it.path == *path) else { return };
-        self.memory += listed.note(&child[path.len() + usize::from(path != b"/")..], exists, pzxid);
+        self.memory += listed.note(&child[path.len() + usize::from(path != b"/")..], exists, (self.generation, pzxid));
         if listed.is_outdated() {
             self.remove(path);
         }
@@ -165,15 +168,15 @@ impl Listings {
         if listed.current().is_none() {
             self.memory -= listed.memory();
             let version = (self.generation, parent.pzxid());
-            let wanted = (self.generation, listed.pzxid)..=version;
-            if let Some((pzxid, names)) = self.exchange.as_ref().and_then(|it| it.get(path, wanted)) {
-                listed.adopt(pzxid, names);
+            if let Some((theirs, names)) = self.exchange.as_ref().and_then(|it| it.get(path, listed.version..=version))
+            {
+                listed.adopt(theirs, names);
             }
             listed.advance(slice);
             if let Some(names) =
                 self.exchange.as_ref().and_then(|it| it.offer(&listed.path, version, listed.current()?))
             {
-                listed.adopt(parent.pzxid(), names);
+                listed.adopt(version, names);
             }
             self.memory += listed.memory();
         }
@@ -220,7 +223,7 @@ impl Listings {
             Some((_, names)) => Names::Sorted(names),
             None => Names::Sorting(Box::new(Sorting::begin(tree, parent, slice))),
         };
-        let listed = ListedParent::new(path.into(), names, parent.pzxid());
+        let listed = ListedParent::new(path.into(), names, version);
         self.memory += listed.memory();
         self.parents.insert_unique(self.hash.of_bytes(path), listed, |it| self.hash.of_bytes(&it.path));
         true

@@ -1,10 +1,11 @@
-//! One listed parent: its names as of some zxid, and the changes since then.
+//! One listed parent: its names as of some version, and the changes since then.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use ringkeeper_wire::base::{Instant, Zxid};
+use ringkeeper_wire::base::Instant;
 
+use super::exchange::Version;
 use super::sorting::Sorting;
 use super::{ParentPath, Slice, SortedNames};
 
@@ -25,14 +26,14 @@ pub(super) enum Names {
 struct NameChange {
     name: Box<[u8]>,
     exists: bool,
-    pzxid: Zxid,
+    version: Version,
 }
 
 pub(super) struct ListedParent {
     pub path: ParentPath,
     pub names: Names,
-    /// All changes with a later pzxid are in `changes`.
-    pub pzxid: Zxid,
+    /// All changes with a later version are in `changes`.
+    pub version: Version,
     changes: VecDeque<NameChange>,
     change_bytes: usize,
     /// While a request waits for the names: how many changes the last slice has left.
@@ -41,9 +42,9 @@ pub(super) struct ListedParent {
 }
 
 impl ListedParent {
-    pub fn new(path: ParentPath, names: Names, pzxid: Zxid) -> ListedParent {
+    pub fn new(path: ParentPath, names: Names, version: Version) -> ListedParent {
         let changes = VecDeque::new();
-        ListedParent { path, names, pzxid, changes, change_bytes: 0, backlog: None, expires: Instant(0) }
+        ListedParent { path, names, version, changes, change_bytes: 0, backlog: None, expires: Instant(0) }
     }
 
     pub fn memory(&self) -> usize {
@@ -63,8 +64,8 @@ impl ListedParent {
 
     /// Returns the memory that the change takes.
     #[inline]
-    pub fn note(&mut self, name: &[u8], exists: bool, pzxid: Zxid) -> usize {
-        self.changes.push_back(NameChange { name: name.into(), exists, pzxid });
+    pub fn note(&mut self, name: &[u8], exists: bool, version: Version) -> usize {
+        self.changes.push_back(NameChange { name: name.into(), exists, version });
         self.change_bytes += CHANGE_BYTES + name.len();
         CHANGE_BYTES + name.len()
     }
@@ -81,10 +82,10 @@ impl ListedParent {
         self.backlog.is_some()
     }
 
-    /// Goes on from another shard's names, which must not be older than `self.pzxid`.
-    pub fn adopt(&mut self, pzxid: Zxid, names: Arc<SortedNames>) {
-        (self.pzxid, self.names) = (pzxid, Names::Sorted(names));
-        while let Some(change) = self.changes.pop_front_if(|change| change.pzxid <= pzxid) {
+    /// Goes on from another shard's names, which must not be older than `self.version`.
+    pub fn adopt(&mut self, version: Version, names: Arc<SortedNames>) {
+        (self.version, self.names) = (version, Names::Sorted(names));
+        while let Some(change) = self.changes.pop_front_if(|change| change.version <= version) {
             self.change_bytes -= CHANGE_BYTES + change.name.len();
         }
     }
@@ -101,9 +102,9 @@ impl ListedParent {
                 // New changes make the slice longer, so that writers cannot keep a request waiting for ever.
                 let (left_max, end) = (self.backlog.unwrap_or(usize::MAX), slice.spent.saturating_add(slice.names));
                 while slice.spent < end
-                    && let Some(NameChange { name, exists, pzxid }) = self.changes.pop_front()
+                    && let Some(NameChange { name, exists, version }) = self.changes.pop_front()
                 {
-                    (self.pzxid, self.change_bytes) = (pzxid, self.change_bytes - CHANGE_BYTES - name.len());
+                    (self.version, self.change_bytes) = (version, self.change_bytes - CHANGE_BYTES - name.len());
                     if self.changes.len() < left_max {
                         slice.spent += CHANGE_COST * Slice::cost_of(&name);
                     }

@@ -20,6 +20,10 @@ impl Source {
 
     /// Creates the missing ones of these znodes and deletes the others, in one transaction.
     fn toggle(&mut self, paths: impl IntoIterator<Item = String>) {
+        self.toggle_with(-1, paths);
+    }
+
+    fn toggle_with(&mut self, parent_cversion: i32, paths: impl IntoIterator<Item = String>) {
         let header =
             TxnHeader { session: SessionId(1), cxid: Xid(0), zxid: Zxid(self.1.len() as i64 + 1), time: WallMs(1) };
         let mut changes = Changes::new();
@@ -27,7 +31,7 @@ impl Source {
             let kind = CreateKind::Plain { two: false, ephemeral: false };
             let txn = match self.0.get(&path) {
                 Some(_) => Txn::Delete { path: path.into(), container: false },
-                None => Txn::Create { kind, path: path.into(), data: None, acl: vec![].into(), parent_cversion: -1 },
+                None => Txn::Create { kind, path: path.into(), data: None, acl: vec![].into(), parent_cversion },
             };
             self.0.apply(&header, &txn, &mut changes).unwrap();
         }
@@ -55,7 +59,8 @@ impl Shard {
             for change in changes {
                 self.tree.absorb(change);
                 if let Change::Insert { node, parent_pzxid, .. } | Change::Remove { node, parent_pzxid } = change {
-                    self.listings.on_changed(node.path_bytes(), matches!(change, Change::Insert { .. }), *parent_pzxid);
+                    let (exists, zxid) = (matches!(change, Change::Insert { .. }), Zxid(self.applied as i64));
+                    self.listings.on_changed(node.path_bytes(), exists, zxid, *parent_pzxid);
                 }
             }
         }
@@ -82,7 +87,9 @@ impl Shard {
 
 #[test]
 fn shards_that_lag_and_share_list_what_their_own_trees_have() {
-    for seed in 0..24 {
+    for seed in 0..48 {
+        // Apache's counter overflows to this number, and from then on a create leaves the pzxid as it is.
+        let cversion = if seed < 24 { -1 } else { i32::MIN };
         let (mut rng, mut source, exchange) = (SplitMix64(seed), Source::new(), NameExchange::default());
         let (at_once, names) = ([3, 16, 64, 4096][seed as usize % 4], [5, 60, 400][seed as usize % 3]);
         source.toggle(["/p".into()]);
@@ -90,7 +97,8 @@ fn shards_that_lag_and_share_list_what_their_own_trees_have() {
         for step in 0..1500 {
             let (parent, prefix) = [("/", ""), ("/p", "/p")][rng.below(2) as usize];
             let numbers = Vec::from_iter((0..rng.below(4)).map(|_| rng.below(names)));
-            source.toggle(numbers.iter().map(|n| format!("{prefix}/{}{n}", "é".repeat(*n as usize % 7))));
+            source
+                .toggle_with(cversion, numbers.iter().map(|n| format!("{prefix}/{}{n}", "é".repeat(*n as usize % 7))));
             if rng.below(400) == 0 {
                 source.toggle(["/p".into(), "/p".into()]);
             }
