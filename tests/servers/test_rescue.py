@@ -305,3 +305,41 @@ def test_the_room_for_a_snapshot_includes_its_acls(operated):
         for _ in range(2000):
             client.set("/", bytes(100_000))
         assert metric(server, "ringkeeper_disk_purges") > 0
+
+
+def test_one_prepared_member_leaves_the_intact_ones_alone(operated, tmp_path):
+    desk, three = operated(3)
+    wait_for("the identity is agreed", lambda: all("agreed=true" in (it.data / "ringkeeper/identity").read_text() for it in three.members), 30)
+    desk.run("backup", "save", tmp_path / "backup", env=SUPER)
+    with three[2].connect() as client:
+        client.load("/later", 100)
+    three.settle()
+    for member in three.members:
+        member.kill()
+    three[1].empty()
+    desk.run("backup", "restore", tmp_path / "backup", "--data-dir", three[1].write_configuration())
+    three[1].launch()
+    three[2].launch()
+    wait_for("the two have met", lambda: "RK3207" in three[2].words or three[2].status(), 30)
+    three[3].launch()
+    three.wait_serving(three.members[1:])
+    assert children(three[2], "/later") and not three[1].status()
+    said = desk.run("status", code=3)
+    assert "has the data of another ensemble" in said and "explain RK3207" in " ".join(said.split())
+    three[1].stop()
+    (three[1].data / "ringkeeper").rename(tmp_path / "prepared")
+    three[1].restart()
+    assert children(three[1], "/later")
+
+
+def test_a_subtree_is_restored_while_the_named_admin_port_is_down(operated, tmp_path):
+    desk, three = operated(3)
+    with three[1].connect() as client:
+        client.create("/app", b"saved")
+        desk.run("backup", "save", tmp_path / "backup", "--admin", three[1].admin, env=SUPER)
+        client.delete("/app")
+    three[1].stop()
+    three.settle()
+    desk.run("backup", "restore", tmp_path / "backup", "--path", "/app", "--yes", "--admin", three[1].admin)
+    with three[2].connect() as client:
+        assert client.get("/app")[0] == b"saved"

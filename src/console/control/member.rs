@@ -49,6 +49,7 @@ pub(super) async fn show(State(control): State<Control>, Query(asked): Query<Ask
         "reason": reason,
         "no_quorum_reason": member.map(|it| &it.no_quorum_reason),
         "voters_without_data": member.map(|it| Vec::from_iter(it.voters_without_data.iter().map(ToString::to_string))),
+        "foreign_members": member.map(|it| Vec::from_iter(it.foreign_members.iter().map(ToString::to_string))),
         "certificate_problems": replica.host.certificate_problems,
         "has_session": has_session,
     })))

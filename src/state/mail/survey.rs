@@ -272,6 +272,8 @@ pub struct MemberReport {
     pub no_quorum_reason: Option<String>,
     /// During an election: the voters that answer, but have no data to vote with.
     pub voters_without_data: Vec<ServerId>,
+    /// The members whose last votes showed the identity of another ensemble.
+    pub foreign_members: Vec<ServerId>,
     /// The members that keep rejoining this server.
     pub flapping_learners: Vec<ServerId>,
 }

@@ -78,6 +78,8 @@ pub struct Identity {
     pub unready: Option<String>,
     pub no_quorum_reason: Option<String>,
     pub voters_without_data: Vec<ServerId>,
+    /// The members whose data has another identity than its own.
+    pub foreign_members: Vec<ServerId>,
     pub certificate_problems: Vec<String>,
     pub ensemble: Provenance,
     /// In seconds, by the names of their metrics. -1: there is none.
@@ -120,6 +122,7 @@ impl Identity {
             zxid: text(&told["zxid"]),
             jute_maxbuffer: told["jute_maxbuffer"].as_u64(),
             no_quorum_reason: text(&told["no_quorum_reason"]),
+            foreign_members: items("foreign_members").filter_map(server_id).collect(),
             voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
             certificate_problems: items("certificate_problems").filter_map(text).collect(),
             unready: text(&told["reason"]).filter(|_| told["ready"] == false),

@@ -5,11 +5,13 @@ use std::path::Path;
 use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::files;
 use ringkeeper_machines::replica::{RestoreLimits, State};
+use ringkeeper_server::Label;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::SnapshotHead;
 use ringkeeper_sys::{clock, layout};
-use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::base::{SessionId, SplitMix64, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 use super::contents::Contents;
@@ -33,6 +35,7 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
     let contents = load()?;
     check_fit(&contents, data_dir, config.as_ref())?;
     let what = format!("{} with {contents}, of {}", data_dir.display(), contents.ensemble);
+    let identity = new_identity(&contents);
     let mut state = first_state(contents)?;
     if is_dry_run {
         say(&format!("Would prepare {what}."));
@@ -49,13 +52,30 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
     };
     let _lock = lock(&disk)?;
     check_empty(&disk)?;
-    ringkeeper_convert::write_snapshot(&data_dir.join(files::OURS), &head, &mut state, &mut note)
-        .map_err(|it| it.to_string())?;
+    // The label comes first: without it, the snapshot would win an election against the members of any ensemble.
+    let label = Label { identity: Some(identity), is_member: true, disowned: 0 };
+    disk.dirs().write_label(&label).map_err(at(data_dir))?;
+    if let Err(error) = ringkeeper_convert::write_snapshot(&data_dir.join(files::OURS), &head, &mut state, &mut note) {
+        if layout::Contents::of(&data_dir.join(files::OURS)).is_empty() {
+            let _ = disk.dirs().forget_label();
+        }
+        return Err(error.to_string());
+    }
     chown_to_server(&disk)?;
     say(&format!(
-        "Prepared {what}.\nPrepare every voter from the same backup and moment, then start them. They are a new ensemble."
+        "Prepared {what}.\nPrepare every voter from the same backup and moment, then start them. They are a new ensemble, with \
+         the identity {}, and do not join members of the old one.",
+        identity.id
     ));
     Ok(())
+}
+
+/// The same on every host that is prepared from this backup and moment, in every release.
+fn new_identity(Contents { ensemble, zxid, tree, .. }: &Contents) -> Identity {
+    let old = ensemble.identity.as_deref().and_then(|id| u64::from_str_radix(id, 16).ok()).unwrap_or(0);
+    let mixed =
+        [old, zxid.0 as u64, tree.digest() as u64].into_iter().fold(0, |all, part| SplitMix64(all ^ part).next_u64());
+    Identity { id: EnsembleId::from_random(mixed), is_agreed: true }
 }
 
 fn check_empty(disk: &Disk) -> Result<(), String> {

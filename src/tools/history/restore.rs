@@ -11,7 +11,7 @@ use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::ErrorCode;
 
 use super::{apply, preview};
-use crate::admin::{AdminPorts, check_same_ensemble};
+use crate::admin::{AdminPorts, Identity, check_same_ensemble, probing};
 use crate::operate::listed;
 use crate::shell::args::CommonFlags;
 use crate::shell::context::Shell;
@@ -40,19 +40,28 @@ pub(crate) fn bring_back(
     let shell = Shell::with(options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
     let outcome = check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
-        // Any server will do. But an admin port that is named says which ensemble the user means.
-        let ensemble = match ports.choose(options).and_then(|admin| check_same_ensemble(&target.client, &admin)) {
-            Err(why) if !ports.is_guess => {
-                return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]")));
-            }
-            found => found.ok(),
-        };
+        let ensemble = check_ensemble(&target.client, options, ports)?;
         note(&format!("Into {}:", target.name(ensemble.as_ref())));
         let now = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path));
         target.make_like(znodes[..].into(), &now)
     });
     ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
+}
+
+/// Any server will do. But an admin port that is named says which ensemble the user means, if its member serves.
+fn check_ensemble(client: &Client, options: &Options, ports: &AdminPorts) -> Outcome<Option<Provenance>> {
+    let serving = ports.choose(options).and_then(|admin| match Identity::ask(&probing(options), &admin)?.unready {
+        Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
+        None => Ok(admin),
+    });
+    match serving.map(|admin| check_same_ensemble(client, &admin)) {
+        Ok(Ok(ensemble)) => return Ok(Some(ensemble)),
+        _ if ports.is_guess => {}
+        Ok(Err(why)) => return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]"))),
+        Err(why) => note(&format!("Only --server says which ensemble is meant, because {why}.")),
+    }
+    Ok(None)
 }
 
 pub(super) fn check_path(path: &str) -> Outcome {

@@ -74,6 +74,9 @@ impl Findings {
 const START_THE_REST: &str = "Start the members that are down, and check the network between them.";
 const RECOVER: &str = "If that is impossible: `ringkeeper help recover`";
 
+const CHOOSE_DATA: &str = "No data was changed; `ringkeeper inspect` shows each member's. Stop the members whose data is \
+    not wanted, move the folder `ringkeeper` out of their dataDir and dataLogDir, and start them. More: `ringkeeper explain RK3207`";
+
 pub fn judge(observed: &Observed) -> Verdict {
     let mut found = Findings::default();
     let everybody = || observed.servers.iter().chain(&observed.strangers);
@@ -116,7 +119,13 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
         found.add(Level::Problem, None, "clients cannot read, write or open sessions", way_to_quorum(observed, roll));
     }
     for server in observed.servers.iter().filter(|it| it.id.is_none_or(|id| !roll.is_in_step(id))) {
-        of_member(server, Some(roll), has_quorum, found);
+        match conflicts_of(server, observed) {
+            others if others.is_empty() => of_member(server, Some(roll), has_quorum, found),
+            others => {
+                let what = format!("has the data of another ensemble than server {} (RK3207)", listed(others));
+                found.add(Level::Problem, Some(server), what, CHOOSE_DATA);
+            }
+        }
     }
     for server in &observed.strangers {
         let (level, what) = match server.srvr.serves() {
@@ -195,6 +204,9 @@ fn way_to_quorum(observed: &Observed, roll: &Roll) -> String {
     if roll.view.has_quorum_of(is_up) && !observed.certificate_problems().is_empty() {
         return "Correct the certificate problems below.".to_owned();
     }
+    if missing.is_empty() && observed.servers.iter().any(|it| !conflicts_of(it, observed).is_empty()) {
+        return "Too few voters have the data of one ensemble. More: `ringkeeper explain RK3207`".to_owned();
+    }
     if roll.view.has_quorum_of(can_vote) {
         let next = match observed.servers.iter().any(|it| it.admin.is_ok()) {
             true => "check the network between their quorum and election ports, and read their logs",
@@ -222,6 +234,14 @@ fn way_to_quorum(observed: &Observed, roll: &Roll) -> String {
             format!("Bring back at least {needed} of the servers {}. {RECOVER}", listed(missing))
         }
     }
+}
+
+/// If the server runs without serving: the members whose data has another identity. Either side may report it.
+fn conflicts_of(server: &Server, observed: &Observed) -> BTreeSet<ServerId> {
+    let (Answer::NotServing, Some(id)) = (&server.srvr.answer, server.id) else { return BTreeSet::new() };
+    let reporters = observed.servers.iter().filter_map(Server::identity).filter(|it| it.foreign_members.contains(&id));
+    let reported = server.identity().into_iter().flat_map(|it| it.foreign_members.iter().copied());
+    reporters.filter_map(|it| it.id).chain(reported).collect()
 }
 
 fn voters_without_data(observed: &Observed) -> BTreeSet<ServerId> {

@@ -82,6 +82,14 @@ impl Member {
         MemberReport {
             no_quorum_reason,
             voters_without_data: self.settings.view.voters().filter(lacks_data).collect(),
+            foreign_members: self
+                .settings
+                .view
+                .members
+                .keys()
+                .copied()
+                .filter(|id| self.voting.mesh().is_foreign(*id))
+                .collect(),
             flapping_learners: self.diagnostics.rejoins.flapping(now.mono),
             me: self.settings.me,
             view: self.settings.view.to_text(),
