@@ -54,6 +54,10 @@ impl Manual {
             // A row of some table is rarely what was meant, so the ranking comes first.
             found.splice(..0, self.closest_as_text(topic).map(|hits| format!("Best matches:\n{hits}")));
         }
+        if found.is_empty() {
+            let page = pages::for_former_heading(topic).and_then(|name| self.page(name));
+            found.extend(page.map(|(name, page)| excerpt(name, page)));
+        }
         found
     }
 
@@ -137,4 +141,25 @@ fn row(page: &[Block], name: &str) -> Option<Vec<Block>> {
         let row = rows[1..].iter().find(|row| row[0].iter().any(|span| span.text.eq_ignore_ascii_case(name)))?;
         Some(vec![Block::Table(vec![rows[0].clone(), row.clone()])])
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_topic_of_a_release_leads_somewhere() {
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interface")).unwrap();
+        let lists = releases.filter_map(|it| std::fs::read_to_string(it.unwrap().path().join("topics.tsv")).ok());
+        let (topics, manual) = (String::from_iter(lists), Manual::load());
+        let mut lost = std::collections::BTreeSet::from_iter(topics.lines());
+        assert!(lost.contains("A lost quorum"));
+        // The first two are only quicker than `find`.
+        lost.retain(|topic| {
+            manual.page(topic).is_none()
+                && manual.0.iter().all(|(_, page)| section(page, topic).is_none())
+                && manual.find(topic).is_empty()
+        });
+        assert!(lost.is_empty(), "name their pages in former_headings.tsv: {lost:?}");
+    }
 }
