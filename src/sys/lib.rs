@@ -15,3 +15,5 @@ pub mod process;
 pub mod random;
 #[allow(unsafe_code)]
 pub mod recycler;
+#[allow(unsafe_code)]
+pub mod socket;

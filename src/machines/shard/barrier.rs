@@ -5,6 +5,8 @@
 //! barrier under way at a time, for all connections that waited when it was asked for.
 //!
 //! A standalone server needs none: its shards have all that is committed.
+//!
+//! The reads of a session that has moved here wait in the same way, until the move is committed.
 
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Extra;
@@ -26,6 +28,12 @@ pub enum Reads {
     Local,
     /// The reads that begin in the first `cleared_bytes` of the input have had their barrier.
     Linearizable { cleared_bytes: u32 },
+}
+
+/// The move of a session to this connection, if its handshake was answered before that was committed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct PendingMove {
+    holds_read: bool,
 }
 
 /// Each waiting connection is listed with the length of its input when it began to wait.
@@ -72,6 +80,9 @@ impl Shard {
     /// Where the first read begins that needs a barrier and has not had it.
     #[inline(never)]
     pub(super) fn first_uncleared_read(&mut self, conn: ConnId, bytes: &[u8]) -> Option<usize> {
+        if self.clients.conns.get_mut(conn)?.extras.used().pending_move.is_some() {
+            return self.first_read(bytes, 0);
+        }
         let cleared_bytes = self.clients.cleared_bytes(conn)?;
         if cleared_bytes > 0 {
             self.prefetch(bytes);
@@ -88,9 +99,16 @@ impl Shard {
         first_read: Option<usize>,
         out: &mut Effects,
     ) {
-        let Some(cleared_bytes) = self.clients.cleared_bytes(conn) else { return };
         let must_wait =
             first_read == Some(used) && self.clients.conns.get(conn).is_some_and(|c| self.clients.may_take(c));
+        if let Some(c) = self.clients.conns.get_mut(conn)
+            && let Some(pending) = &mut c.extras.used().pending_move
+        {
+            pending.holds_read |= must_wait;
+            c.is_stalled |= must_wait;
+            return;
+        }
+        let Some(cleared_bytes) = self.clients.cleared_bytes(conn) else { return };
         if must_wait && self.gate.service != Service::Everybody {
             // A read-only server has no quorum to ask.
             self.liveness.turn_away(&mut self.clients, conn, out);
@@ -118,6 +136,22 @@ impl Shard {
             at += used;
         }
         None
+    }
+
+    pub(super) fn on_move_pending(&mut self, conn: ConnId) {
+        if let Some(c) = self.clients.conns.get_mut(conn) {
+            c.extras.used().pending_move = Some(PendingMove { holds_read: false });
+        }
+    }
+
+    pub(super) fn on_move_committed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let held_read = c.extras.used().pending_move.take().is_some_and(|it| it.holds_read);
+        c.extras.trim();
+        if held_read {
+            c.is_stalled = false;
+            self.resume_input(conn, now, out);
+        }
     }
 
     pub(super) fn on_barrier(&mut self, answer: &AnswerKind, now: Now, out: &mut Effects) {

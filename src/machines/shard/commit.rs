@@ -89,6 +89,7 @@ impl Shard {
                 self.handshakes().on_granted(conn, (*session, *timeout_ms), old_client, reads, now, out);
                 self.resume_input(conn, now, out);
             }
+            (AnswerKind::Granted { .. }, Phase::Live) => self.on_move_committed(conn, now, out),
             (AnswerKind::Refused, Phase::Connecting { old_client }) => {
                 self.handshakes().refuse_handshake(conn, old_client, out)
             }
@@ -98,7 +99,7 @@ impl Shard {
             (AnswerKind::Reply { body: Body::Encoded(text), .. }, AWAITS_KEEPER_WORD) => {
                 self.words().reply_to_words(&[conn], String::from_utf8_lossy(text).into_owned(), now, out);
             }
-            (AnswerKind::Hangup, _) => self.clients.close(conn, out),
+            (AnswerKind::Hangup, _) => self.clients.close_by(conn, Some(now.mono), out),
             _ => self.clients.close_for_fault(conn, OUT_OF_ORDER, now, out),
         }
     }
@@ -143,7 +144,7 @@ impl Shard {
         }
         self.replies().finish_replicated(conn, &meta, reply_bytes, error, now, out);
         if op == OpCode::CloseSession {
-            return self.clients.close(conn, out);
+            return self.clients.close_by(conn, None, out);
         }
         // If this reply ends the reading, the driver learns so from `wants_input`.
         if self

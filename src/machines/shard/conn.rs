@@ -13,10 +13,11 @@ use ringkeeper_wire::codec::reply::ConnectResponse;
 use ringkeeper_wire::codec::wide::WideXids;
 
 use super::announced::FlagsRead;
-use super::barrier::Reads;
+use super::barrier::{PendingMove, Reads};
 use super::liveness::{ConnLease, TouchSlot};
 use super::oversized::Oversized;
 use super::queue::{Pending, RequestQueue};
+use super::read_ahead::ReadAhead;
 use super::slices::Sliced;
 use crate::admin::Word;
 
@@ -62,7 +63,7 @@ pub struct Conn {
     pub is_dirty: bool,
     /// The driver gets no output until the lease is renewed. `is_dirty` is set meanwhile, so that it hears of none.
     pub is_withheld: bool,
-    /// Whether the driver reads from the socket: the last answer of `Shard::wants_input`.
+    /// The last result of `Clients::may_read`. If false, the driver at most reads ahead.
     pub is_reading: bool,
     /// The connection waits for room in the whole shard (it is in `Shard::stalled`), for the Kerberos library, or for a
     /// read barrier.
@@ -102,7 +103,7 @@ pub struct Conn {
     pub last_latency_ms: u32,
 }
 
-/// What a connection uses beyond ZooKeeper's protocol. Boxed, because most use nothing.
+/// What a connection uses beyond ZooKeeper's protocol, or only for a while. Boxed, because most use nothing.
 #[derive(Debug, Default)]
 pub struct Extras(Option<Box<UsedExtras>>);
 
@@ -113,6 +114,8 @@ pub struct UsedExtras {
     /// The client's xids have 64 bits. `input` is in ZooKeeper's form all the same.
     pub wide: Option<WideXids>,
     pub oversized: Option<Oversized>,
+    pub pending_move: Option<PendingMove>,
+    pub read_ahead: ReadAhead,
 }
 
 impl Extras {
@@ -123,6 +126,42 @@ impl Extras {
     #[inline]
     pub fn are_used(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// Frees them if none is in use, so that the connection takes the fast paths again.
+    pub fn trim(&mut self) {
+        self.0.take_if(|used| {
+            let UsedExtras { reads, flags_read, wide, oversized, pending_move, read_ahead } = &**used;
+            matches!(
+                (reads, flags_read, wide, oversized, pending_move),
+                (Reads::Local, FlagsRead::Never, None, None, None)
+            ) && read_ahead.memory() == 0
+        });
+    }
+
+    #[inline]
+    pub fn read_ahead_bytes(&self) -> usize {
+        self.0.as_ref().map_or(0, |used| used.read_ahead.memory())
+    }
+
+    pub fn stuck_since(&self) -> Option<Instant> {
+        self.0.as_ref()?.read_ahead.stuck_since
+    }
+
+    /// The client has taken bytes, and `left` are still in the output.
+    #[inline]
+    pub fn on_sent(&mut self, left: usize) {
+        if let Some(used) = &mut self.0 {
+            used.read_ahead.stuck_since = None;
+            used.wide.iter_mut().for_each(|wide| wide.on_sent(left));
+        }
+    }
+
+    /// Drops the requests that were received in part, or not looked at.
+    pub fn drop_input(&mut self) {
+        if let Some(used) = &mut self.0 {
+            (used.oversized, used.read_ahead) = Default::default();
+        }
     }
 
     pub fn reads(&self) -> Reads {
@@ -257,7 +296,8 @@ impl Conn {
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
         let oversized = self.extras.oversized().map_or(0, |request| request.record.len());
-        self.input.capacity() + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced + oversized
+        let input = self.input.capacity() + oversized + self.extras.read_ahead_bytes();
+        input + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced
     }
 
     /// Its part of a reply's body that it shares with others; see `shared_bodies.rs`.

@@ -23,6 +23,9 @@ const ARENA_BYTES: usize = 64 * 1024;
 /// Fewer bytes than this are hardly more than one request.
 const PIPELINE_BYTES: usize = 256;
 
+/// So many bytes of a request are a sign of life, though it is not complete.
+const LONG_REQUEST_BYTES: usize = 1024;
+
 pub(super) fn keeper_write(code: i32) -> Option<Extension> {
     Extension::from_i32(code).filter(|extension| extension.is_write())
 }
@@ -85,7 +88,7 @@ impl Shard {
             let (payload, used) = match frame::cut(&bytes[at..], self.settings.frame_bytes_max) {
                 Ok(Some(cut)) => cut,
                 Ok(None) => {
-                    self.check_announced_length(conn, &bytes[at..], now, out);
+                    self.on_incomplete_frame(conn, &bytes[at..], now, out);
                     break;
                 }
                 Err(fault) => {
@@ -120,7 +123,13 @@ impl Shard {
     }
 
     /// Closes the connection at once if the length of an incomplete frame shows that it will be refused (parity W-07).
-    fn check_announced_length(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) {
+    fn on_incomplete_frame(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) {
+        // On a slow link, the client's pings wait behind a long request.
+        if rest.len() >= LONG_REQUEST_BYTES
+            && let Some(c) = self.clients.conns.get_mut(conn).filter(|c| self.settings.admits(&c.ids))
+        {
+            self.liveness.touch(c, now.mono);
+        }
         let Some(word) = rest.first_chunk::<4>() else { return };
         if self.clients.outstanding.refuses_large(u32::from_be_bytes(*word) as usize) {
             self.counters.metrics.count(Counter::LargeRequestsRejected);

@@ -83,7 +83,7 @@ impl Touches {
 #[derive(Debug)]
 pub struct ConnLease {
     /// Until then the connection may be served without another check.
-    valid_until: Instant,
+    pub valid_until: Instant,
     /// Three touches, oldest first. The leader knows of the first one.
     touches: [Instant; 3],
     /// The timeout that the session was opened with. A later leader uses it, so it counts if it is shorter than the
@@ -163,7 +163,7 @@ impl Liveness {
     }
 
     /// Touches the sessions of paused connections, because the shard does not read their pings. The exception is a
-    /// client that does not read its replies: its session is touched only when some of its output was sent.
+    /// client that does not read its replies: its session is touched only when bytes have moved.
     fn touch_paused(&mut self, clients: &mut Clients, now: Instant) {
         for slot in clients.paused.clone() {
             let Some(c) = clients.conns.in_slot(slot) else { continue };
@@ -190,20 +190,30 @@ impl Liveness {
             }
             return false;
         }
-        let (may_wait, last_touch) = (now.mono < conn_lease.waits_until(lease, c.timeout_ms), conn_lease.touches[2]);
-        if may_wait && withhold(c, &mut self.withheld) {
+        if now.mono < conn_lease.waits_until(lease, c.timeout_ms) && withhold(c, &mut self.withheld) {
             return false;
         }
-        if let Some(left_out) = clients.fault_log.allow(now.mono) {
-            let (silent_ms, no_quorum_ms) = (now.mono.millis_since(last_touch), now.mono.millis_since(lease.led));
+        let has_output = c.has_unsent();
+        self.end_lease(clients, conn, has_output, now, out);
+        true
+    }
+
+    pub(super) fn is_expired(&self, c: &mut Conn, now: Instant) -> bool {
+        c.lease.as_mut().zip(self.lease.as_ref()).is_some_and(|(own, lease)| own.is_expired(lease, c.timeout_ms, now))
+    }
+
+    /// Closes a connection whose lease has expired.
+    pub(super) fn end_lease(&self, clients: &mut Clients, conn: ConnId, abort: bool, now: Now, out: &mut Effects) {
+        if let (Some(lease), Some(c @ Conn { lease: Some(own), .. })) = (&self.lease, clients.conns.get(conn))
+            && let Some(left_out) = clients.fault_log.allow(now.mono)
+        {
+            let (silent_ms, no_quorum_ms) = (now.mono.millis_since(own.touches[2]), now.mono.millis_since(lease.led));
             tracing::warn!(
                 code = "RK4021", peer = %c.peer, session = %c.session, silent_ms, no_quorum_ms, left_out,
                 "closing a client's connection: its session may expire without this server's knowing"
             );
         }
-        let has_output = c.has_unsent();
-        clients.disconnect(Close { conn, abort: has_output }, out);
-        true
+        clients.disconnect(Close { conn, abort }, out);
     }
 
     /// The leader has seen the handshake, and the session has this timeout from then on. Closes the connection and

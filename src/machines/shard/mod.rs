@@ -13,6 +13,8 @@
 //!   mail  -> commit.rs (changes.rs, then the answer, then the requests that waited behind the answer)
 //! ```
 //!
+//! `read_ahead.rs` and `undelivered.rs` deal with clients that take their replies slowly.
+//!
 //! `handlers.rs` shows which parts of the shard each kind of work may touch.
 //!
 //! A connection's requests are answered in their order. A read behind a write waits in the connection's queue, still
@@ -48,6 +50,7 @@ mod outstanding;
 mod oversized;
 mod pages;
 mod queue;
+mod read_ahead;
 mod reading;
 mod replies;
 mod report;
@@ -59,6 +62,7 @@ mod slices;
 mod slow;
 mod throttle;
 mod tls;
+mod undelivered;
 mod watch_list;
 mod watches;
 mod wider_reads;
@@ -166,11 +170,13 @@ impl Shard {
     /// Bytes have arrived, in pieces of any size. Bytes that cannot be served yet are kept; see [`Shard::wants_input`].
     pub fn on_bytes(&mut self, conn: ConnId, bytes: &[u8], now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.phase != Phase::Closing) else { return };
-        c.last_active = now.mono;
+        let last_active = std::mem::replace(&mut c.last_active, now.mono);
         c.stats.bytes = c.stats.bytes.wrapping_add(bytes.len() as u64);
         self.counters.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.clients.budget.begin_visit();
-        if let Some(wide) = c.extras.wide() {
+        if !c.is_reading && c.reads_ahead() {
+            self.keep_read_ahead(conn, bytes, last_active, now);
+        } else if let Some(wide) = c.extras.wide() {
             wide.narrow(bytes, &mut c.input);
             self.resume_input(conn, now, out);
         } else if c.input.is_empty() {
@@ -207,6 +213,7 @@ impl Shard {
             ToShard::Serve(service) => self.on_serve(service, out),
             ToShard::Lease(lease) => self.liveness.on_lease(lease, &mut self.clients, now, out),
             ToShard::Opened { conn, timeout_ms } => self.clients.on_opened(conn, timeout_ms),
+            ToShard::MovePending(conn) => self.on_move_pending(conn),
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
             // Clients have stayed through a cut of the lineage, so the new tree is equal to the old one.
             ToShard::Reset(past) if self.gate.service == Service::Everybody && past.zxid == self.committed.applied => {
@@ -280,6 +287,7 @@ impl Shard {
         self.counters.stats.slow_replies.report_slow(&mut self.clients, &self.settings, now.mono, out);
         self.committed.listings.trim(self.clients.allowance.for_listings(self.clients.memory()), now.mono);
         self.release_stalled(now, out);
+        self.resume_reading_ahead(out);
     }
 
     /// The bytes to be sent to `conn`. The driver removes them from the front.
@@ -304,9 +312,7 @@ impl Shard {
     pub fn on_flushed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| !c.is_withheld) else { return };
         c.last_active = now.mono;
-        if let Some(wide) = c.extras.wide() {
-            wide.on_sent(c.output.len());
-        }
+        c.extras.on_sent(c.output.len());
         if c.has_unsent() {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
@@ -348,16 +354,21 @@ impl Shard {
 
     /// Serves the buffered input as far as possible, and tells the driver if it may read more.
     fn resume_input(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
-        let Some(c) = self.clients.conns.get_mut(conn) else { return };
-        if !c.input.is_empty() {
-            let mut input = std::mem::take(&mut c.input);
-            let used = self.consume(conn, &input, now, out);
-            if let Some(c) = self.clients.conns.get_mut(conn)
-                && c.phase != Phase::Closing
-                && used < input.len()
-            {
-                input.drain(..used);
-                c.input = input;
+        while let Some(c) = self.clients.conns.get_mut(conn) {
+            let has_more = c.extras.read_ahead_bytes() > 0;
+            if !c.input.is_empty() {
+                let mut input = std::mem::take(&mut c.input);
+                let used = self.consume(conn, &input, now, out);
+                if let Some(c) = self.clients.conns.get_mut(conn)
+                    && c.phase != Phase::Closing
+                    && used < input.len()
+                {
+                    input.drain(..used);
+                    c.input = input;
+                }
+            }
+            if !(has_more && self.refill_input(conn)) {
+                break;
             }
         }
         self.clients.update_reading(conn, out);

@@ -15,6 +15,7 @@ mod reads;
 pub(super) mod rig;
 mod sasl;
 mod slices;
+mod slow_readers;
 mod watches;
 mod words;
 mod writes;

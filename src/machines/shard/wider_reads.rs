@@ -268,7 +268,7 @@ impl ReadHandler<'_> {
             Some(Sliced::Read(read)) => read.memory() > bytes,
             sliced => {
                 (matches!(sliced, Some(Sliced::Reply(_))) || c.extras.oversized().is_some_and(|it| it.is_arriving()))
-                    && now.mono.millis_since(c.last_active) >= limits::LINGER_MS
+                    && now.mono.millis_since(c.last_progress()) >= limits::LINGER_MS
             }
         };
         let Some(conn) =

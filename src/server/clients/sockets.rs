@@ -6,8 +6,9 @@
 //! only its own buffer. It is served again when the kernel reports room.
 //!
 //! For a TLS client, `tls.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with
-//! later ones. `lent.rs` sends long replies without a copy.
+//! later ones. `lent.rs` sends long replies without a copy. `backlog.rs` follows replies in the kernel.
 
+mod backlog;
 mod held;
 mod lent;
 mod tls;
@@ -22,8 +23,10 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use backlog::Backlog;
 use held::Held;
 use ringkeeper_machines::shard::{Close, Effects, SecureNews};
+use ringkeeper_sys::socket::unsent_bytes;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
@@ -42,6 +45,8 @@ pub struct ClientSockets {
     /// Connections with output for which this turn had no time.
     unsent: Vec<ConnId>,
     held: Held,
+    /// Connections whose sockets may hold many unsent bytes.
+    backlogs: VecDeque<ConnId>,
     /// Connections that the shard has closed, and whose sockets are still open; by token.
     closing: VecDeque<(u64, Closing)>,
     /// Closed connections whose client must still read its last replies.
@@ -66,6 +71,7 @@ struct Conn {
     secure: Option<Box<TlsState>>,
     /// Bytes at the front of the shard's output that have been sent already.
     sent: usize,
+    backlog: Backlog,
     /// The socket may have bytes, or the end of the stream.
     readable: bool,
     /// The connection is in `ClientSockets::ready`.
@@ -111,7 +117,10 @@ struct Closing {
     peer: IpAddr,
     output: Vec<u8>,
     sent: usize,
-    since: Instant,
+    /// The connection is reset then.
+    deadline: Instant,
+    /// The deadline also holds for the replies in the kernel.
+    had_session: bool,
 }
 
 /// How many sockets are closed in one turn. The system calls for each take about 15 us. So if a thousand clients leave
@@ -142,6 +151,7 @@ impl ClientSockets {
             ready: Vec::new(),
             unsent: Vec::new(),
             held: Held::new()?,
+            backlogs: VecDeque::new(),
             closing: VecDeque::new(),
             lingering: BTreeMap::new(),
             lingering_bytes: 0,
@@ -180,6 +190,7 @@ impl ClientSockets {
             peer: peer.ip(),
             secure: TlsState::of(tls_mode),
             sent: 0,
+            backlog: Backlog::default(),
             readable: false,
             queued: false,
             ended: false,
@@ -395,6 +406,7 @@ impl ClientSockets {
             let (Some(conn), Sent::Bytes(count)) = (get(&mut self.conns, *id), *sent) else { continue };
             conn.in_flight = false;
             conn.full = *from + count < *to;
+            conn.backlog.on_sent(*id, count, &mut self.backlogs);
             match &mut conn.secure {
                 None => conn.sent = *from + count,
                 Some(secure) => {
@@ -424,17 +436,27 @@ impl ClientSockets {
     }
 
     fn close(&mut self, close: Close, engine: &mut Engine, machine: &mut impl ShardMachine, now: Now) {
+        let session_deadline = machine.take_delivery_deadline(close.conn, now);
         let Some(conn) = self.remove(close.conn, engine) else { return };
         let (mut output, mut sent) = (std::mem::take(machine.output(close.conn)), conn.sent);
         // The shard may have dropped the connection and its output in the same turn.
         let gone = sent + conn.secure.as_ref().map_or(0, |secure| secure.carried());
-        if close.abort || output.len() < gone {
+        let deadline = session_deadline.unwrap_or(Instant(u64::MAX)).min(now.mono.plus_ms(limits::LINGER_MS));
+        let is_too_late = deadline <= now.mono && (conn.full || conn.backlog.lags);
+        if close.abort || output.len() < gone || is_too_late {
             return self.reset(conn.stream, conn.peer);
         }
         if let Some(secure) = conn.secure {
             (output, sent) = (secure.last_records(&output[sent..]), 0);
         }
-        let closing = Closing { stream: conn.stream, peer: conn.peer, output, sent, since: now.mono };
+        let closing = Closing {
+            stream: conn.stream,
+            peer: conn.peer,
+            output,
+            sent,
+            deadline,
+            had_session: session_deadline.is_some(),
+        };
         match conn.full {
             true => self.linger(token(close.conn), closing),
             false => self.closing.push_back((token(close.conn), closing)),
@@ -458,6 +480,7 @@ impl ClientSockets {
     }
 
     fn linger(&mut self, token: u64, mut conn: Closing) {
+        abort(&conn.stream); // In case this process ends first.
         conn.output.shrink_to_fit();
         self.lingering_bytes += conn.output.len();
         self.lingering.insert(token, conn);
@@ -485,7 +508,12 @@ impl ClientSockets {
 
     /// Resets closed connections whose clients have not read their last replies in time.
     pub fn on_tick(&mut self, now: Now) {
-        let is_late = |conn: &Closing| now.mono.millis_since(conn.since) >= limits::LINGER_MS;
+        // The poller does not report that the kernel has sent the last byte.
+        let in_kernel = self.lingering.iter().filter(|(_, conn)| conn.sent == conn.output.len());
+        for token in Vec::from_iter(in_kernel.map(|(token, _)| *token)) {
+            self.send_lingering(token);
+        }
+        let is_late = |conn: &Closing| now.mono >= conn.deadline;
         let late: Vec<u64> = self.lingering.iter().filter(|(_, conn)| is_late(conn)).map(|(token, _)| *token).collect();
         for token in late {
             if let Some(conn) = self.stop_lingering(token) {
@@ -566,10 +594,12 @@ impl Closing {
     fn send(&mut self) -> bool {
         if let Sent::Bytes(count) = send_from(&self.stream, &self.output[self.sent..]) {
             self.sent += count;
-            if self.sent < self.output.len() {
+            let waits_in_kernel = || unsent_bytes(&self.stream) > 0 && self.stream.peer_addr().is_ok();
+            if self.sent < self.output.len() || self.had_session && waits_in_kernel() {
                 return false;
             }
         }
+        let _ = SockRef::from(&self.stream).set_linger(None);
         let _ = self.stream.shutdown(Shutdown::Write);
         // If the socket still has unread bytes, closing it resets the connection, and the client may lose the last
         // reply. TRUNC drops them without copying.

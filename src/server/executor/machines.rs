@@ -38,6 +38,14 @@ pub trait ShardMachine: Send + 'static {
         false
     }
     #[doc(hidden)]
+    fn on_backlog(&mut self, _conn: ConnId, _has_taken: bool, _now: Now, _out: &mut shard::Effects) -> bool {
+        false
+    }
+    #[doc(hidden)]
+    fn take_delivery_deadline(&mut self, _conn: ConnId, _now: Now) -> Option<Instant> {
+        None
+    }
+    #[doc(hidden)]
     fn allow_lending(&mut self, _conn: ConnId) {}
     #[doc(hidden)]
     fn is_lending(&self, _conn: ConnId) -> bool {
@@ -163,6 +171,12 @@ impl ShardMachine for shard::Shard {
     }
     fn has_only_events(&self, conn: ConnId) -> bool {
         self.has_only_events(conn)
+    }
+    fn on_backlog(&mut self, conn: ConnId, has_taken: bool, now: Now, out: &mut shard::Effects) -> bool {
+        self.on_backlog(conn, has_taken, now, out)
+    }
+    fn take_delivery_deadline(&mut self, conn: ConnId, now: Now) -> Option<Instant> {
+        self.take_delivery_deadline(conn, now)
     }
     fn allow_lending(&mut self, conn: ConnId) {
         self.allow_lending(conn);

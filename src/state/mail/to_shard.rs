@@ -98,6 +98,9 @@ pub enum ToShard {
     Lease(Lease),
     /// The session that this connection asks for was opened with a shorter timeout.
     Opened { conn: ConnId, timeout_ms: i32 },
+    /// The next grant for this connection is early. Its reads wait until the grant is repeated.
+    #[doc(hidden)]
+    MovePending(ConnId),
     /// Whether every voter could order Keeper's writes, so that they may be announced.
     KeeperWrites(bool),
     /// The lineage has been replaced (TRUNC, SNAP): the shard goes on from this state. No client is served at this

@@ -31,8 +31,15 @@ pub const CONN_PENDING_MAX: usize = 4096;
 /// Bytes of those requests, whatever their number.
 pub const CONN_PENDING_BYTES_MAX: usize = 4 << 20;
 
-/// Reply bytes a connection may leave unread before the shard stops reading its requests.
+/// Reply bytes a connection may leave unread before the shard stops serving its requests.
 pub const CONN_OUTPUT_PAUSE_BYTES: usize = 1 << 20;
+
+/// Meanwhile the connection's input is read and kept: always up to the first limit, and up to the second while the
+/// memory for clients has room.
+#[doc(hidden)]
+pub const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
+#[doc(hidden)]
+pub const READ_AHEAD_BYTES_MAX: usize = 1 << 30;
 
 /// Reply bytes (watch events included) after which a client that never reads is cut off.
 pub const CONN_OUTPUT_MAX_BYTES: usize = 64 << 20;

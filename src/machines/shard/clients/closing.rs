@@ -86,6 +86,7 @@ impl Clients {
             return;
         }
         let abort = abort || c.is_withheld && c.has_unsent();
+        self.delivery_deadlines.insert(conn.slot, (c.phase == Phase::Live).then(|| c.delivery_deadline()));
         if !abort {
             self.copy_last_reply(conn, out);
         }
@@ -107,7 +108,7 @@ impl Clients {
         c.phase = Phase::Closing;
         c.input = Vec::new();
         c.sliced = None;
-        c.extras.take_oversized();
+        c.extras.drop_input();
         self.pending_reads.remove(&conn);
         while let Some(pending) = self.conns.get_mut(conn).and_then(|c| c.queue.pop()) {
             self.outstanding.remove(pending.bytes());

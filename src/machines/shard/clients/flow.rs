@@ -40,13 +40,18 @@ impl Clients {
             c.is_reading = false;
             self.paused.insert(conn.slot);
         }
-        wants
+        wants || self.conns.get(conn).is_some_and(|c| self.may_read_ahead(c))
     }
 
-    /// Whether the driver may read more from the socket. If the whole shard has too many waiting requests, connections
+    /// Whether more bytes from the socket could be served now.
+    pub fn may_read(&self, c: &Conn) -> bool {
+        self.has_room_for_input(c) && c.extras.read_ahead_bytes() == 0
+    }
+
+    /// Whether the input may grow. If the whole shard has too many waiting requests, connections
     /// that have some of them are not read (parity W-16). Requests that have been read already are still served.
     /// Otherwise the replies to requests that came together would leave in several pieces.
-    pub fn may_read(&self, c: &Conn) -> bool {
+    pub fn has_room_for_input(&self, c: &Conn) -> bool {
         self.may_take(c) && (c.queue.is_empty() || !self.outstanding.is_full())
     }
 
@@ -72,15 +77,15 @@ impl Clients {
         if c.needs_recount() {
             self.conns.recount(conn);
         }
-        if may_read == is_reading {
+        if may_read && is_reading {
             return;
         }
-        if self.wants_input(conn)
-            && let Some(c) = self.conns.get_mut(conn)
-        {
+        if self.wants_input(conn) && !is_reading {
+            out.resume.push(conn);
+        }
+        if may_read && let Some(c) = self.conns.get_mut(conn) {
             c.is_reading = true;
             self.paused.remove(&conn.slot);
-            out.resume.push(conn);
         }
     }
 }

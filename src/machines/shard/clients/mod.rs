@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub use closing::expires_ms;
 use ringkeeper_state::watch::WatchTable;
-use ringkeeper_wire::base::{ConnId, HashSecret, Origin, ShardId, Throttle, Xid};
+use ringkeeper_wire::base::{ConnId, HashSecret, Instant, Origin, ShardId, Throttle, Xid};
 
 use crate::shard::Settings;
 use crate::shard::allowance::AllowanceShare;
@@ -42,6 +42,8 @@ pub(super) struct Clients {
     pub stalled: VecDeque<ConnId>,
     /// The slots of all connections that are not read at the moment.
     pub paused: BTreeSet<u32>,
+    /// By slot, for closed connections that the driver has not asked about; see `undelivered.rs`.
+    pub delivery_deadlines: BTreeMap<u32, Option<Instant>>,
     /// Limits the log lines about connections that are closed because of a fault.
     pub fault_log: Throttle,
     /// The slot at which the next part of the idle check starts.
@@ -68,6 +70,7 @@ impl Clients {
             blocked: BTreeSet::new(),
             stalled: VecDeque::new(),
             paused: BTreeSet::new(),
+            delivery_deadlines: BTreeMap::new(),
             fault_log: Throttle::default(),
             sweep_at: 0,
             no_output: Vec::new(),

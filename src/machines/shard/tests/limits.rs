@@ -9,15 +9,14 @@ use super::rig::*;
 use crate::shard::ConnectionThrottle;
 
 #[test]
-fn a_client_that_does_not_read_its_replies_is_not_read_either() {
+fn a_client_that_does_not_read_its_replies_gets_no_more() {
     let mut rig = Rig::new();
     let conn = rig.connect();
     rig.commit(&create("/big", &vec![b'x'; 400_000]));
     let reads: Vec<u8> = (1..=10).flat_map(|xid| get_data(xid, "/big", false)).collect();
     rig.send(conn, &reads);
-    assert!(!rig.shard.wants_input(conn));
     let first = rig.output(conn);
-    assert_eq!(frames(&first).len(), 3, "reading stops at the first reply beyond the mark");
+    assert_eq!(frames(&first).len(), 3, "serving stops at the first reply beyond the mark");
     rig.out.resume.clear();
     let mut seen = 3;
     while seen < 10 {

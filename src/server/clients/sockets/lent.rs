@@ -35,6 +35,7 @@ impl ClientSockets {
             return Sent::Failed;
         };
         (conn.full, conn.sent) = (is_full, conn.sent + count);
+        conn.backlog.on_sent(id, count, &mut self.backlogs);
         let output = machine.output(id);
         let lent = conn.sent.checked_sub(output.len());
         conn.drop_sent(output);

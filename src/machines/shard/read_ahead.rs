@@ -1,0 +1,109 @@
+//! Input that is read while the connection's replies wait for their reader.
+//!
+//! The client's pings are among it. And kazoo reads nothing while it is inside a write, so if the server stopped reading
+//! too, each would wait for the other.
+
+use std::collections::VecDeque;
+
+use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
+use ringkeeper_wire::marks::mark;
+
+use super::clients::Clients;
+use super::conn::{Conn, Phase};
+use super::{Effects, Shard, budget};
+
+/// Bytes that come behind a connection's `input`. They are in pieces, so that serving a request never moves them.
+#[derive(Debug, Default)]
+pub struct ReadAhead {
+    pieces: VecDeque<Vec<u8>>,
+    memory: usize,
+    /// When the client last took bytes, if it has only sent some since.
+    pub stuck_since: Option<Instant>,
+}
+
+impl ReadAhead {
+    #[inline]
+    pub fn memory(&self) -> usize {
+        self.memory
+    }
+
+    fn push(&mut self, bytes: &[u8]) {
+        let mut piece =
+            self.pieces.pop_back_if(|last| last.len() + bytes.len() <= limits::READ_CHUNK_BYTES).unwrap_or_default();
+        self.memory -= piece.capacity();
+        piece.extend_from_slice(bytes);
+        self.memory += piece.capacity();
+        self.pieces.push_back(piece);
+    }
+
+    fn pop(&mut self) -> Vec<u8> {
+        let piece = self.pieces.pop_front().unwrap_or_default();
+        self.memory -= piece.capacity();
+        piece
+    }
+}
+
+impl Clients {
+    /// Reading ahead fills at most half of the memory for clients, so it costs nobody a connection. A connection's own
+    /// bytes count twice, so the greediest stops first. There is always room for pings.
+    #[inline(never)]
+    pub(super) fn may_read_ahead(&self, c: &Conn) -> bool {
+        let own = c.extras.read_ahead_bytes();
+        let has_room = || own < limits::READ_AHEAD_BYTES_MAX && self.memory() + own < self.allowance.memory_bytes / 2;
+        c.phase == Phase::Live
+            && c.waits_for_reader()
+            && (own < limits::READ_AHEAD_BYTES_MIN || has_room())
+            && mark("input is read while replies wait")
+    }
+}
+
+impl Conn {
+    /// As `last_active`, without the bytes that were only read ahead.
+    pub(super) fn last_progress(&self) -> Instant {
+        self.extras.stuck_since().unwrap_or(self.last_active)
+    }
+
+    /// Whether the next bytes of this paused connection are read ahead.
+    pub(super) fn reads_ahead(&self) -> bool {
+        self.phase == Phase::Live && self.waits_for_reader() || self.extras.read_ahead_bytes() > 0
+    }
+}
+
+impl Shard {
+    #[cold]
+    pub(super) fn keep_read_ahead(&mut self, conn: ConnId, bytes: &[u8], last_active: Instant, now: Now) {
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        let read_ahead = &mut c.extras.used().read_ahead;
+        read_ahead.push(bytes);
+        read_ahead.stuck_since.get_or_insert(last_active);
+        self.liveness.touch(c, now.mono);
+        self.clients.conns.recount(conn);
+    }
+
+    /// Moves the next piece to the input, if the connection has room for requests. Returns whether it has.
+    #[cold]
+    pub(super) fn refill_input(&mut self, conn: ConnId) -> bool {
+        if !self.clients.conns.get(conn).is_some_and(|c| self.clients.has_room_for_input(c)) {
+            return false;
+        }
+        if self.clients.budget.is_visit_over() {
+            self.clients.defer(&mut self.counters, conn);
+            return false;
+        }
+        let Some(c) = self.clients.conns.get_mut(conn) else { return false };
+        let piece = c.extras.used().read_ahead.pop();
+        match c.extras.wide() {
+            Some(wide) => wide.narrow(&piece, &mut c.input),
+            None => c.input.extend_from_slice(&piece),
+        }
+        c.extras.trim();
+        self.clients.budget.charge(budget::bytes(piece.len()));
+        true
+    }
+
+    /// Memory may have become free, or events may have filled an output.
+    pub(super) fn resume_reading_ahead(&self, out: &mut Effects) {
+        let paused = self.clients.paused.iter().filter_map(|slot| self.clients.conns.at(*slot));
+        out.resume.extend(paused.filter(|c| self.clients.may_read_ahead(c)).map(|c| c.id));
+    }
+}

@@ -1,0 +1,30 @@
+//! The bytes that a TCP socket has taken and not sent yet.
+
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+
+/// SIOCOUTQNSD in `linux/sockios.h`.
+const GET_UNSENT: libc::Ioctl = 0x894b;
+
+/// 0 if the kernel does not tell.
+pub fn unsent_bytes(stream: &TcpStream) -> u32 {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: the descriptor is open, and this request writes one int.
+    unsafe { libc::ioctl(stream.as_raw_fd(), GET_UNSENT, &raw mut bytes) };
+    bytes.try_into().unwrap_or(0)
+}
+
+/// The socket counts as full from so many unsent bytes on. `None`: the system's default.
+pub fn limit_unsent(stream: &TcpStream, bytes: Option<u32>) {
+    let (bytes, length) = (bytes.unwrap_or(0), size_of::<u32>() as libc::socklen_t);
+    // SAFETY: the descriptor is open, and the kernel reads `length` bytes of the value.
+    unsafe {
+        libc::setsockopt(
+            stream.as_raw_fd(),
+            libc::IPPROTO_TCP,
+            libc::TCP_NOTSENT_LOWAT,
+            (&raw const bytes).cast(),
+            length,
+        )
+    };
+}
