@@ -933,6 +933,7 @@ fn the_table_of_limits_is_true() {
             "reply bytes sent per turn",
             format!("{}, {} to one client", mib(limits::TURN_SENT_BYTES), mib(limits::SEND_CHUNK_BYTES)),
         ),
+        ("input that is read while replies wait", mib(limits::READ_AHEAD_BYTES_MAX)),
         ("unread replies per connection", mib(limits::CONN_OUTPUT_PAUSE_BYTES)),
         ("unread watch events per connection", mib(limits::CONN_OUTPUT_MAX_BYTES)),
         (

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use ringkeeper_config::{Config, Machine, Request, Role, jvm};
+use ringkeeper_config::{Config, Machine, Place, Request, Role, jvm};
 use ringkeeper_convert::Holdings;
 use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::{PeerAddress, saved};
@@ -80,7 +80,10 @@ fn working(config: &Config) -> Vec<String> {
         Some(ensemble) => format!("Server {} of {} members.", ensemble.my_id, ensemble.members.len()),
         None => "A standalone server.".to_owned(),
     }];
-    let keys: Vec<&str> = config.effective.iter().filter(|it| it.place.is_some()).map(|it| it.key.as_str()).collect();
+    // A line with a notice is listed among the differences.
+    let works = |place: &Place| !matches!(place, Place::Line { file, .. } if Some(file) == config.config_file.as_ref() && config.warnings.iter().any(|it| it.place.as_ref() == Some(place)));
+    let keys =
+        Vec::from_iter(config.effective.iter().filter(|it| it.place.as_ref().is_some_and(works)).map(|it| &*it.key));
     let lines: Vec<String> = keys.chunks(5).map(|some| some.join(", ")).collect();
     found.push(format!("The settings {}.", lines.join(",\n")));
     found.extend(config.auth.login.as_ref().map(|login| login.line()));

@@ -9,7 +9,9 @@ use ringkeeper_config::assemble::assemble_all;
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::topology::Topology;
 use ringkeeper_config::{Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Request};
-use ringkeeper_server::{IoBackend, check_directories};
+use ringkeeper_machines::replica::check_old_purge;
+use ringkeeper_server::{DataDirs, IoBackend, check_directories};
+use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 use rustix::fs::Access;
 
@@ -109,6 +111,9 @@ impl Findings {
         );
         if journal.data_dir.join("ringkeeper").is_dir() {
             self.facts.push("the contents of the data are not read here; `ringkeeper inspect` checks them".to_owned());
+            let rules = TreeRules { extended_types: config.znode.extended_types_enabled, ..TreeRules::default() };
+            let damage = check_old_purge(&DataDirs::new(&journal.data_dir, &journal.data_log_dir), rules);
+            self.warnings.extend(damage.map(|why| format!("the data would count as damaged: {why} [RK2004]")));
         }
         let log_dir = Some(&*journal.data_log_dir).filter(|dir| **dir != journal.data_dir);
         for (key, dir) in [

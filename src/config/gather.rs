@@ -9,7 +9,7 @@ use super::assemble::{Outside, Request};
 use super::draft::{Draft, Setting};
 use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::keys::{self, Class, KEYS, Key};
-use super::{EffectiveSetting, jvm, lost_flags, memory, properties};
+use super::{EffectiveSetting, jvm, lost_flags, memory, properties, value};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rank {
@@ -34,7 +34,9 @@ pub(super) fn gather(draft: &mut Draft, request: &Request, outside: &dyn Outside
     }
     gather_flags(draft, &mut gathered, request, outside);
     if let Some(path) = &request.config_file {
+        let without_file = gathered.clone();
         gather_file(draft, &mut gathered, path, outside)?;
+        note_lines_that_apache_ignores(draft, &gathered, &without_file, request);
     }
     for setting in &request.overrides {
         gather_known(draft, &mut gathered, Rank::CommandLine, setting.clone());
@@ -144,6 +146,25 @@ fn gather_file(
         draft.follows_secret = is_secret;
     }
     Ok(())
+}
+
+/// Apache takes a JVM property only from a `-D`, so such a line in its zoo.cfg would come alive in a migration. That is
+/// no warning: without Apache the line is right, and passes `check-config --strict`.
+fn note_lines_that_apache_ignores(draft: &mut Draft, gathered: &Gathered, without_file: &Gathered, request: &Request) {
+    for (_, key, line) in gathered.values().filter(|(rank, ..)| *rank == Rank::File) {
+        let (name, apaches) = (key.name, without_file.get(&line.key).map_or(key.default, |(.., flag)| &flag.value));
+        let counts = matches!(key.class, Class::Honoured(_)) && request.overrides.iter().all(|it| it.key != name);
+        if key.origin != keys::Origin::Bare || !counts || line.value == apaches {
+            continue;
+        }
+        let mut text = format!("{name} takes effect here, but Apache ignores this line and reads only -D{name}");
+        if name == "jute.maxbuffer" {
+            let bytes = [apaches, key.default].into_iter().find_map(|it| value::decode_long(it)?.try_into().ok());
+            draft.config.client.apache_max_buffer_bytes = bytes;
+            text += ". While a member runs Apache, writes that it could not take are refused";
+        }
+        draft.notice(NoticeLevel::Info, &line.place, text);
+    }
 }
 
 fn gather_flags(draft: &mut Draft, gathered: &mut Gathered, request: &Request, outside: &dyn Outside) {

@@ -11,6 +11,7 @@ use ringkeeper_wire::base::{ConnId, Id};
 use ringkeeper_wire::codec::txn::Txn;
 
 use super::model::Model;
+use super::own_writes::OwnWrites;
 use super::protocol::{Event, Hello, Op, Reply, Welcome, password};
 use super::reads;
 use super::watches::{Mode, Watches};
@@ -46,6 +47,7 @@ pub struct ServerContext<'a> {
     pub model: &'a Model,
     /// The zxid of every write in the commit order, by (session, cxid).
     pub ledger: &'a BTreeMap<(i64, i32), i64>,
+    pub own_writes: &'a mut OwnWrites,
     /// The last zxid on the simulated disk.
     pub durable: i64,
     /// The zxids that this shard had applied before and after the call that made the output.
@@ -370,6 +372,9 @@ impl ClientChecker {
                     return Err(format!("a linearizable read is older than {:#x} (invariant 58)", asked.floor));
                 }
                 self.linearizable_reads += u64::from(self.is_linearizable && *op != Op::WhoAmI);
+                if *op != Op::WhoAmI {
+                    context.own_writes.on_read(self.session, asked.xid, zxid)?;
+                }
                 let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
                 reads::check(&viewer, op, reply)?;
                 reads::arm(&mut self.watches, op, reply.error);

@@ -8,6 +8,7 @@ use ringkeeper_wire::marks::mark;
 
 use super::capacity::Capacity;
 use super::model::Model;
+use super::own_writes::OwnWrites;
 use super::protocol::Op;
 use super::write_model;
 
@@ -36,6 +37,7 @@ pub struct Commits {
     pub ledger: BTreeMap<(i64, i32), i64>,
     /// Writes clients sent, by (session, xid).
     pub sent: BTreeMap<(i64, i32), Sent>,
+    pub own_writes: OwnWrites,
     /// The highest xid of each session that was committed.
     last_xid: BTreeMap<i64, i32>,
     /// By session: the connection that sent the last committed write, with its xid. `left` has the earlier connections.
@@ -79,6 +81,7 @@ impl Commits {
             model: Model::new(),
             ledger: BTreeMap::new(),
             sent: BTreeMap::new(),
+            own_writes: OwnWrites::default(),
             last_xid: BTreeMap::new(),
             writer: BTreeMap::new(),
             left: BTreeSet::new(),
@@ -174,6 +177,10 @@ impl Commits {
         // sent one, and has come back by another connection, may find its session closed later.
         let is_overtaken = self.writer.get(&session).is_some_and(|(link, last)| *link != sent.link && *last > xid);
         let is_late_end = matches!(op, Op::CloseSession) && (is_overtaken || self.left.contains(&sent.link));
+        // A write behind an unanswered handshake has no place in the session's order; see `check_order`.
+        if sent.moment == Moment::AfterGrant && !matches!(txn, Txn::Error { .. } | Txn::CloseSession { .. }) {
+            self.own_writes.on_committed(session, xid, header.zxid.0)?;
+        }
         if !is_late_end {
             self.check_order(session, xid, sent.link, sent.moment)?;
         }

@@ -22,6 +22,7 @@ mod disk;
 mod fairness;
 mod model;
 mod net;
+mod own_writes;
 mod past;
 mod protocol;
 mod quotas;

@@ -309,7 +309,8 @@ def test_the_room_for_a_snapshot_includes_its_acls(operated):
 
 def test_one_prepared_member_leaves_the_intact_ones_alone(operated, tmp_path):
     desk, three = operated(3)
-    wait_for("the identity is agreed", lambda: all("agreed=true" in (it.data / "ringkeeper/identity").read_text() for it in three.members), 30)
+    identities = [it.data / "ringkeeper/identity" for it in three.members]
+    wait_for("the identity is agreed", lambda: all("agreed=true" in it.read_text() for it in identities), 30)
     desk.run("backup", "save", tmp_path / "backup", env=SUPER)
     with three[2].connect() as client:
         client.load("/later", 100)

@@ -45,7 +45,7 @@ pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
     BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, NewEnsemble, NoMedia, NoRecovery, ProgressNote,
     REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder, Survivor,
-    check_epochs, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
+    check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
 };
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;
@@ -56,7 +56,7 @@ use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_zab::card::Key;
 use room::{Room, RoomNews, RoomOrder};
-pub use settings::{AllSettings, ReaperSettings, Settings, SnapshotSettings};
+pub use settings::{AllSettings, ApacheLimits, ReaperSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.
 const STANDALONE: &str = "a lone server has no peers";

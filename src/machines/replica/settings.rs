@@ -24,6 +24,15 @@ pub struct AllSettings {
     pub election_hold_ms: u64,
     /// `ringkeeper.leaderTimeoutMs`.
     pub leader_timeout_ms: u64,
+    /// `None`: an Apache member takes all that this one does.
+    pub apache_limits: Option<ApacheLimits>,
+}
+
+/// What an Apache member with this configuration takes. It ignores `jute.maxbuffer` in zoo.cfg.
+#[derive(Clone, Copy, Debug)]
+pub struct ApacheLimits {
+    pub request_bytes: usize,
+    pub record_bytes: usize,
 }
 
 #[derive(Clone, Debug)]

@@ -374,7 +374,15 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Al
         spares_history: config.history_bounds().is_on(),
         election_hold_ms: config.election_hold_ms(),
         leader_timeout_ms: config.leader_timeout_ms(),
+        apache_limits: apache_limits(config),
     }
+}
+
+fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits> {
+    let request_bytes = client.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
+    // Unless the extra size is set, it follows each server's own limit.
+    let extra_bytes = request_bytes.min(client.jute_max_buffer_extra_bytes as usize);
+    Some(replica::ApacheLimits { request_bytes, record_bytes: request_bytes + extra_bytes })
 }
 
 fn base_settings(config: &Config, shard_count: u16) -> replica::Settings {

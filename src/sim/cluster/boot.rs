@@ -87,6 +87,7 @@ impl<M: Machine> Cluster<M> {
                 EmptyDisk::IsNew
             },
             settings: AllSettings {
+                apache_limits: None,
                 base: settings,
                 tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
                     true => TreeLimit::NONE,

@@ -198,6 +198,7 @@ impl<M: Machine> Cluster<M> {
             max_timeout_ms: plan.tick_ms * 20,
             local_at: plan.local_sessions.then_some(i64::from(plan.session_byte(member))),
             upgrading: &ledger.commits.upgrading,
+            own_writes: &mut ledger.commits.own_writes,
         };
         let dirty: BTreeSet<_> = out.dirty.iter().map(|conn| (conn.slot, conn.generation)).collect();
         let of_shard = |connection: &Connection| {

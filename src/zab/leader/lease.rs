@@ -102,6 +102,12 @@ impl Leader {
         self.lease.keeper_voters = voters;
     }
 
+    /// Whether this member could order Keeper's writes when it was last seen.
+    #[doc(hidden)]
+    pub fn knows_as_ringkeeper(&self, id: ServerId) -> bool {
+        self.lease.keeper_voters.contains(&id)
+    }
+
     /// Whether every voter could order Keeper's writes. One that is away counts as it was last seen.
     #[doc(hidden)]
     pub fn review_keeper_writes(&mut self) -> bool {

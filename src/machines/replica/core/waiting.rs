@@ -103,6 +103,10 @@ impl ReleaseQueue {
         }
     }
 
+    pub fn answers(&self) -> impl Iterator<Item = &Answer> {
+        self.entries.iter().filter_map(|entry| entry.answer.as_ref())
+    }
+
     /// Takes these answers out of their entries.
     pub fn take_answers(&mut self, mut is_wanted: impl FnMut(Zxid, &Answer) -> bool) -> Vec<Answer> {
         self.entries

@@ -116,6 +116,7 @@ impl Member {
             member.tick_epoch_change(cx);
             member.tick_election_hold(cx);
             member.tick_keeper(cx);
+            member.limit_records(cx.core);
         });
         self.handle(turn, |member, cx| {
             member.serve_read_only_when_due(cx);

@@ -28,6 +28,7 @@
 //!
 //! Source: ZK: QuorumPeer.run.
 
+mod apache_limits;
 mod clients;
 mod election;
 mod epoch_change;
@@ -45,7 +46,6 @@ mod writers;
 use bytes::Bytes;
 use clients::barriers::Barriers;
 use clients::election_hold::ElectionHold;
-use clients::grants::Grants;
 use clients::leases::Leases;
 use clients::sessions::Clients;
 use election::diagnostics::Diagnostics;
@@ -69,7 +69,7 @@ use role::Role;
 
 use crate::replica::core::Core;
 use crate::replica::recovery::CheckedEpochs;
-use crate::replica::{EmptyDisk, EnsembleSettings, PeerEffect};
+use crate::replica::{ApacheLimits, EmptyDisk, EnsembleSettings, PeerEffect};
 pub use events::Turn;
 
 /// Lives on: the replication core of a member of an ensemble.
@@ -88,8 +88,9 @@ pub struct Member {
     epoch_change: EpochChange,
     pub(super) election_hold: ElectionHold,
     pub(super) false_alarms: FalseAlarms,
+    pub(super) apache_limits: Option<ApacheLimits>,
+    has_ever_met_apache: bool,
     barriers: Barriers,
-    grants: Grants,
     deferred: Vec<Deferred>,
     keeper_writes: KeeperWrites,
     stalls: DiskStalls,
@@ -135,8 +136,9 @@ impl Member {
             epoch_change: EpochChange::default(),
             election_hold: ElectionHold::default(),
             false_alarms: FalseAlarms::default(),
+            apache_limits: None,
+            has_ever_met_apache: false,
             barriers: Barriers::default(),
-            grants: Grants::default(),
             deferred: Vec::new(),
             keeper_writes: KeeperWrites::default(),
             stalls: DiskStalls::default(),

@@ -84,6 +84,15 @@ impl Member {
             tracing::debug!(%session, "a client's identities are too long for the leader: its connection is closed");
             return disconnect(origin, &self.role, cx);
         }
+        if self.exceeds_apache_limit(&body) && self.role.learner().leader_lacks_leases() {
+            if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
+                tracing::warn!(
+                    code = "RK4006", %session, bytes = body.len(), left_out,
+                    "closing a client's connection: its request is too long for the Apache leader, which ignores jute.maxbuffer in zoo.cfg"
+                );
+            }
+            return disconnect(origin, &self.role, cx);
+        }
         let body = if op == OpCode::CloseSession { Bytes::new() } else { body };
         let request = Forwarded { session, cxid: xid, op: op.code(), body };
         if op == OpCode::Sync {
@@ -157,6 +166,9 @@ impl Member {
 
     /// (4) Validates a request and proposes its transaction. The client may be connected to any member.
     fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) {
+        if self.exceeds_apache_limit(&submit.body) {
+            self.limit_records(cx.core);
+        }
         let request = || Request::decode(submit.op, Reader::new(&submit.body));
         if submit.op == OpCode::Reconfig
             && let Ok(Request::Reconfig(request)) = &request()

@@ -5,6 +5,7 @@
 mod epochs;
 mod lost_quorum;
 mod media;
+mod old_purges;
 mod prefetch;
 mod proof;
 mod rebuild;
@@ -13,8 +14,7 @@ mod stretch;
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
+pub use old_purges::{check_old_purge, may_be_purged_through};
 pub use proof::{EpochDamage, ProgressNote, doubtful_epochs, verify_epochs, verify_journal};
-pub use rebuild::{
-    Inventory, Rebuilt, ReloadOrder, ReloadResult, State, may_be_purged_through, rebuild, reload, tree_rules,
-};
+pub use rebuild::{Inventory, Rebuilt, ReloadOrder, ReloadResult, State, rebuild, reload, tree_rules};
 pub use stretch::{Stretch, StretchEffect, StretchNews, StretchOrder, put_committed};

@@ -17,6 +17,7 @@ use ringkeeper_wire::base::{ErrorCode, SessionId, Zxid, limits};
 use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn};
 
+use super::old_purges::{has_digest, has_notes, may_be_purged_through, unproven_purge};
 use super::prefetch::Prefetcher;
 use super::{BootError, BootMedia};
 use crate::replica::{Reload, Settings};
@@ -179,9 +180,12 @@ pub fn rebuild(
     };
     let snapshot = usable.contains(&state.zxid).then_some(state.zxid);
     let mut recovery = Recovery::of_history(state.zxid, inventory.floor, journal, fresh_journal.max(1));
-    if !may_be_purged_through(media, inventory, state.zxid) {
+    let is_purged = may_be_purged_through(media, inventory, state.zxid);
+    if !is_purged {
         recovery.demand_overlap();
     }
+    // A lost segment looks the same. The next digest tells whether the tree lacks anything.
+    let mut awaits_digest = is_purged && through.is_none() && has_notes(media);
     let covered = covered(media, inventory, state.zxid, journal);
     covered.iter().for_each(|(segment, through)| recovery.covered(*segment, *through));
     let mut bytes = Vec::new();
@@ -205,6 +209,7 @@ pub fn rebuild(
             }
             prefetcher.advance_to(record, &state.tree);
             state.replay(zxid, record).map_err(|error| error.to_string())?;
+            awaits_digest = awaits_digest && !has_digest(record);
             on_record(zxid, record);
             Ok(())
         };
@@ -212,22 +217,10 @@ pub fn rebuild(
     }
     state.tree.expect_no_more();
     let position = recovery.finish().map_err(BootError::Damage)?;
+    if awaits_digest {
+        return Err(BootError::Damage(unproven_purge(inventory)));
+    }
     Ok(Rebuilt { state, snapshot, position })
-}
-
-/// Whether the directory is as the first release may leave it. That release wrote no notes, and its purge also deleted
-/// the segment that ends exactly at the only snapshot. If an epoch ended there, too, nothing joins snapshot and journal.
-pub fn may_be_purged_through(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid) -> bool {
-    let starts_later = |segment: &SegmentId| {
-        let mut front = Vec::new();
-        media.read_segment_at(*segment, 0, limits::BLOCK_BYTES, &mut front).is_ok()
-            && journal::starts_after(*segment, &front).is_some_and(|after| after > snapshot)
-    };
-    let oldest = inventory.segments.iter().find(|segment| **segment >= inventory.floor);
-    inventory.snapshots == [snapshot]
-        && snapshot.counter() > 0
-        && media.notes().is_ok_and(|notes| notes.is_empty())
-        && oldest.is_some_and(starts_later)
 }
 
 /// The segments that need not be read, oldest first, because a later one begins at or before the snapshot. Skipping

@@ -283,8 +283,7 @@ fn lose_the_end_of_an_epoch(s: &mut Script, later: Option<Op>, first: Op) -> Ste
 /// No digest shows these losses: a refused write has none, and the znodes below /zookeeper are in none.
 #[test]
 fn the_segment_between_a_snapshot_and_a_new_epoch_is_lost() {
-    let refused = Op::Delete { path: "/none".into(), version: -1 };
-    for (path, first, invariant) in [("/", refused, 34), ("/zookeeper/quota", set(b"has a digest"), 2)] {
+    for (path, first, invariant) in [("/", without_digest(), 34), ("/zookeeper/quota", set(b"has a digest"), 2)] {
         scenario(&calm(), "a new epoch hides a lost segment", Invariant(invariant), |s| {
             let later = Op::SetData { path: path.into(), data: Some(FILLS_A_SEGMENT.into()), version: -1 };
             let follower = lose_the_end_of_an_epoch(s, Some(later), first.clone())?;
@@ -310,31 +309,65 @@ fn the_first_release_has_purged_the_segment_that_ends_with_the_snapshot_and_its_
     SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &story)));
 }
 
+/// Release 0.2 lacks this branch.
+const SNAPSHOT_WAITS: &str = "a snapshot waits for the epoch's first record";
+
+fn few_files() -> Plan {
+    Plan { retain_count: 1, disk_bytes: Some(100 << 20), disk_files: Some(1_000), ..calm() }
+}
+
+/// A member is short of room while it leads an epoch without transactions. `first` begins a later epoch. Returns that
+/// member, stopped.
+fn purge_after_an_empty_epoch(s: &mut Script, first: Op) -> Step<usize> {
+    let [leader, other] = s.roles();
+    s.connect_to(leader)?;
+    (0..5).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+    s.let_lead(other)?;
+    s.leave_files(other, 2);
+    s.until_mark(SNAPSHOT_WAITS)?;
+    s.plan.disk_files = few_files().disk_files;
+    s.wait(1_500)?;
+    s.let_lead(leader)?;
+    s.request(first)?;
+    s.wait(500)?;
+    s.leave_files(other, 2);
+    s.until("the old files are purged", |s| s.members[other].disk.snapshot(Zxid::ZERO).is_none())?;
+    s.plan.disk_files = few_files().disk_files;
+    s.wait(500)?;
+    let left = s.members[other].disk.segment_ids();
+    s.stop(other);
+    // No deleted segment comes back.
+    let disk = &mut s.members[other].disk;
+    disk.segment_ids().into_iter().filter(|id| !left.contains(id)).for_each(|id| disk.lose_segment(id));
+    Ok(other)
+}
+
+fn without_digest() -> Op {
+    Op::Delete { path: "/none".into(), version: -1 }
+}
+
 #[test]
 fn a_snapshot_comes_due_in_an_epoch_without_transactions() {
-    let plan = Plan { retain_count: 1, disk_bytes: Some(100 << 20), disk_files: Some(1_000), ..calm() };
-    scenario(&plan, "a snapshot waits for the epoch's first record", Invariant(35), |s| {
-        let [leader, other] = s.roles();
-        s.connect_to(leader)?;
-        (0..5).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
-        s.let_lead(other)?;
-        s.leave_files(other, 2);
-        s.until_mark("a snapshot waits for the epoch's first record")?;
-        s.plan.disk_files = plan.disk_files;
-        s.wait(1_500)?;
-        s.let_lead(leader)?;
-        s.write(b"first of a later epoch")?;
-        s.wait(500)?;
-        s.leave_files(other, 2);
-        s.until("the old files are purged", |s| s.members[other].disk.snapshot(Zxid::ZERO).is_none())?;
-        s.plan.disk_files = plan.disk_files;
-        s.wait(500)?;
-        let left = s.members[other].disk.segment_ids();
-        s.stop(other);
-        // No deleted segment comes back.
-        let disk = &mut s.members[other].disk;
-        disk.segment_ids().into_iter().filter(|id| !left.contains(id)).for_each(|id| disk.lose_segment(id));
-        s.boot(other)?;
+    scenario(&few_files(), SNAPSHOT_WAITS, Invariant(35), |s| {
+        let member = purge_after_an_empty_epoch(s, without_digest())?;
+        s.boot(member)?;
         s.must_agree()
     });
+}
+
+#[test]
+fn release_0_2_has_purged_all_before_the_snapshot_of_an_empty_epoch() {
+    for (first, deletes_notes) in [(set(b"has a digest"), false), (without_digest(), true)] {
+        let story = |s: &mut Script| {
+            let member = purge_after_an_empty_epoch(s, first.clone())?;
+            if deletes_notes {
+                s.members[member].epochs.notes = [None; 2];
+            }
+            s.boot(member)?;
+            s.settle()?;
+            s.restart(member)?;
+            s.must_agree()
+        };
+        SEEDS.for_each(|seed| must_hold(marks::record(Some(SNAPSHOT_WAITS), || play(seed, &few_files(), &story)).0));
+    }
 }

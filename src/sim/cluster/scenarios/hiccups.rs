@@ -259,7 +259,7 @@ fn a_follower_dies_while_all_disks_are_slow() {
             s.stop(members[2]);
             s.within(200, 62, |s| {
                 s.connect_to(members[next])?;
-                s.request(Op::GetData { path: "/".into(), watch: false })
+                s.request(Op::Ping)
             })?;
             s.write(b"waits for the disks")
         });

@@ -121,3 +121,71 @@ fn a_handshake_is_granted_after_two_later_ones() {
         s.lose_leader(Stop::Kill)
     });
 }
+
+fn read() -> Op {
+    Op::GetData { path: "/".into(), watch: false }
+}
+
+/// The client gives up on a write that waits for the disks, and asks the member `next` whether it has happened.
+fn look_for_a_slow_write(s: &mut Script, home: usize, next: usize) -> Step {
+    let members: [usize; 3] = s.roles();
+    s.connect_to(members[home])?;
+    s.slow_down_all_disks(1_000);
+    s.submit(set(b"unanswered"));
+    s.wait(50)?;
+    s.connect_to(members[next])?;
+    s.request(read())?;
+    s.wait(3_000)
+}
+
+#[test]
+fn a_client_reconnects_while_its_write_waits_for_the_disks() {
+    for (home, next) in [(2, 0), (2, 1), (2, 2), (0, 0), (0, 1)] {
+        scenario(&calm(), "reads wait for the move", Invariant(6), |s| look_for_a_slow_write(s, home, next));
+    }
+}
+
+#[test]
+fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
+    let plan = Plan { local_sessions: true, ..calm() };
+    for home in 0..2 {
+        scenario(&plan, "a local session waits for its writes", Invariant(6), |s| look_for_a_slow_write(s, home, home));
+    }
+}
+
+#[test]
+fn a_client_returns_to_a_leader_that_does_not_know_of_its_successor() {
+    scenario(&calm(), "a leader logs every reconnection", Invariant(6), |s| {
+        let ([leader, follower], epoch) = (s.roles(), s.epoch());
+        s.connect_to(leader)?;
+        s.wait(200)?;
+        s.isolate(leader);
+        s.until("the others have a leader", |s| s.epoch() > epoch && s.serves(follower))?;
+        s.wait(50)?;
+        s.connect_to(follower)?;
+        s.clients[CLIENT].stuck = true;
+        s.submit(set(b"its reply is lost"));
+        s.wait(20)?;
+        s.call(leader, 40_000)?;
+        s.submit(read());
+        s.wait(1_000)
+    });
+}
+
+#[test]
+fn a_client_pings_and_leaves_its_replies_unread() {
+    scenario(&Plan { segment_bytes: 1 << 20, ..calm() }, "input is read while replies wait", Invariant(19), |s| {
+        let [_, follower] = s.roles();
+        s.connect_for(follower, 4_000)?;
+        s.write(&[7; 100_000])?;
+        s.clients[CLIENT].stuck = true;
+        s.ask(CLIENT, vec![read(); 30]);
+        for _ in 0..10 {
+            s.wait(1_000)?;
+            s.submit(Op::Ping);
+        }
+        s.clients[CLIENT].stuck = false;
+        s.clients[CLIENT].link.into_iter().try_for_each(|link| s.at_client(link, &[]))?;
+        s.within(1_000, 19, |s| s.request(Op::Ping))
+    });
+}

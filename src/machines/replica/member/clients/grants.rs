@@ -1,62 +1,74 @@
-//! A reconnection is answered when its logged move is committed, so that its first read shows the writes of the old
-//! connection. If the disks are slow it is answered earlier, as in ZooKeeper. Its writes and syncs wait for the move anyway.
+//! A session's reads show all its earlier writes that will ever commit (invariant 6). So a reconnection may read only
+//! when its logged move is committed. To wait for the session's logged writes alone is not enough: an election may drop
+//! the move, and then the old member resubmits what it holds.
+//!
+//! If the disks are slow, the handshake is answered earlier, and the shard holds the reads back until the grant comes
+//! again in its place in the committed stream.
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringkeeper_state::mail::AnswerKind;
+use ringkeeper_state::mail::{AnswerKind, Connect, ToShard};
 use ringkeeper_wire::base::{Instant, Origin, Zxid};
 use ringkeeper_wire::marks::mark;
 
 use crate::replica::member::events::Context;
+use crate::replica::member::learner::forwarding::Forwarding;
 
 const WAIT_MS: u64 = 100;
 
-/// The reconnections whose moves are not committed, oldest first.
 #[derive(Default)]
-pub struct Grants(VecDeque<Grant>);
+pub struct Grants {
+    /// The unanswered reconnections whose moves are not committed, oldest first.
+    queued: VecDeque<Grant>,
+    /// Local sessions log no moves. Their reconnections wait for their writes, all of which pass this member.
+    local: Vec<Connect>,
+}
 
 struct Grant {
     to: Origin,
     zxid: Zxid,
     /// The client may have seen this commit elsewhere. Here it may still wait behind a sync.
     committed: Zxid,
-    /// `None` once it is answered.
-    since: Option<Instant>,
+    since: Instant,
 }
 
 impl Grants {
     /// The answer to this connection waits behind the last proposal.
     pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
-        self.0.push_back(Grant {
-            to,
-            zxid: cx.core.zxids.proposed,
-            committed: cx.core.zxids.committed,
-            since: Some(cx.now.mono),
-        });
+        let zxids = &cx.core.zxids;
+        self.queued.push_back(Grant { to, zxid: zxids.proposed, committed: zxids.committed, since: cx.now.mono });
     }
 
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
-        self.0.retain(|grant| grant.zxid > cx.core.zxids.committed);
-        let is_due = |since: &mut Instant| {
-            cx.now.mono.millis_since(*since) >= WAIT_MS && mark("a reconnection waits for no disk")
+    /// Answers the reconnection of a local session, at once unless it has writes under way.
+    pub fn grant_local(&mut self, connect: &Connect, forwarding: &Forwarding, cx: &mut Context<'_>) {
+        let Connect { origin, session, timeout_ms, .. } = *connect;
+        if forwarding.has_uncommitted(session, cx.core) && mark("a local session waits for its writes") {
+            self.local.retain(|earlier| earlier.session != session);
+            return self.local.push(connect.clone());
+        }
+        cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+    }
+
+    pub fn tick(&mut self, forwarding: &Forwarding, cx: &mut Context<'_>) {
+        for connect in std::mem::take(&mut self.local) {
+            self.grant_local(&connect, forwarding, cx);
+        }
+        self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
+        let is_due = |grant: &mut Grant| {
+            !(grant.committed > cx.core.zxids.released && mark("an early grant waits for the shards"))
+                && cx.now.mono.millis_since(grant.since) >= WAIT_MS
+                && mark("a reconnection waits for no disk")
         };
-        let shown = self
-            .0
-            .iter_mut()
-            .filter(|grant| !(grant.committed > cx.core.zxids.released && mark("an early grant waits for the shards")));
-        let due = BTreeSet::from_iter(shown.filter_map(|grant| grant.since.take_if(is_due).map(|_| grant.to)));
+        let due = BTreeSet::from_iter(std::iter::from_fn(|| self.queued.pop_front_if(is_due)).map(|grant| grant.to));
         if due.is_empty() {
             return;
         }
-        for answer in
-            cx.core.waiting.take_answers(|_, it| matches!(it.kind, AnswerKind::Granted { .. }) && due.contains(&it.to))
-        {
+        let grants = cx.core.waiting.answers().filter(|it| matches!(it.kind, AnswerKind::Granted { .. }));
+        for answer in Vec::from_iter(grants.filter(|it| due.contains(&it.to)).cloned()) {
+            if mark("reads wait for the move") {
+                cx.out.mail.push((answer.to.shard, ToShard::MovePending(answer.to.conn)));
+            }
             cx.core.answer_now(answer.to, answer.kind, cx.out);
         }
-    }
-
-    /// Takes the connections whose moves lie behind `zxid`. If a move is cut, another member may keep the old connection.
-    pub fn take_behind(&mut self, zxid: Zxid) -> impl Iterator<Item = Origin> {
-        self.0.drain(..).filter(move |grant| grant.zxid > zxid).map(|grant| grant.to)
     }
 }

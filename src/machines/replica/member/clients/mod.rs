@@ -136,13 +136,13 @@ impl Member {
             }
             (true, SessionId::NONE) => cx.core.connect(&connect, cx.now),
             (true, _) if cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms) => {
-                // Unless it was here before, another member may still have a connection of it.
-                if cx.core.sessions.client_of(session).is_none() || self.election_hold.doubts(session) {
+                // Also if it was here before: it may have written under a successor that this leader does not know of.
+                if cx.core.sessions.client_of(session).is_none() || mark("a leader logs every reconnection") {
                     cx.core.log_move(session, cx.now);
                 }
                 self.election_hold.forget(session);
                 cx.core.grant(&connect);
-                self.grants.on_queued(origin, cx);
+                self.clients.grants.on_queued(origin, cx);
             }
             // The session's end may not be committed yet. Or another leader has opened it.
             (true, _) => answer_when_confirmed(self.role.leader(), origin, AnswerKind::Refused, cx),
@@ -345,7 +345,6 @@ impl Member {
     pub(super) fn cut_under_clients(&mut self, state: State, cx: &mut Context<'_>) {
         let to = state.zxid.max(cx.core.zxids.committed);
         let mut lost = self.forwarding.on_cut(to, cx.core.waiting.cut_behind(to));
-        lost.extend(self.grants.take_behind(to));
         let (mut cut, sessions) = cx.core.cut_to(state, &lost, cx.out);
         for it in sessions {
             let was_local = self.settings.local_sessions && cx.core.sessions.ids.has_given(it.session);

@@ -22,6 +22,7 @@ use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
 use ringkeeper_wire::codec::{Reader, Writer};
 
+use super::grants::Grants;
 use super::shutdown::Shutdown;
 use crate::replica::EnsembleSettings;
 use crate::replica::core::cut::CutSession;
@@ -31,6 +32,7 @@ use crate::replica::member::learner::forwarding::{Forwarding, PendingSync};
 use crate::replica::member::role::Role;
 
 pub struct Clients {
+    pub grants: Grants,
     service: Service,
     /// Sessions that only this member knows.
     local: LocalSessions,
@@ -40,7 +42,12 @@ pub struct Clients {
 
 impl Clients {
     pub fn new(tick_ms: u64) -> Clients {
-        Clients { service: Service::Nobody, local: LocalSessions::new(tick_ms), shutdown: None }
+        Clients {
+            grants: Grants::default(),
+            service: Service::Nobody,
+            local: LocalSessions::new(tick_ms),
+            shutdown: None,
+        }
     }
 
     pub fn service(&self) -> Service {
@@ -108,7 +115,7 @@ impl Clients {
             if let Some(before) = self.local.renew(session, timeout_ms, origin, core.sessions.clock.now()) {
                 disconnect(before, role, cx);
             }
-            cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+            self.grants.grant_local(connect, forwarding, cx);
             return true;
         }
         if self.local.is_upgrading(session) {

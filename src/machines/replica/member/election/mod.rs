@@ -268,7 +268,7 @@ impl Member {
         }
         self.false_alarms.tick(self.orders(), cx.now.mono);
         if self.is_in_epoch() {
-            self.grants.tick(cx);
+            self.clients.grants.tick(&self.forwarding, cx);
         }
         match &mut self.role {
             Role::Leading(leader) => {

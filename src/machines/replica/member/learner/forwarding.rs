@@ -579,7 +579,9 @@ impl Forwarding {
             (Requester::Client(origin), true, true) => {
                 core.give_session(session, Owner::Conn(origin));
                 core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
-                if last_move > core.zxids.committed {
+                // Apache's leader logs no move, so any proposal may be a write of the session.
+                let awaited = if last_move == Zxid::ZERO { core.zxids.proposed } else { last_move };
+                if awaited > core.zxids.committed {
                     core.answer(origin, AnswerKind::Granted { session, timeout_ms });
                     grants.on_queued(origin, cx);
                 } else {
@@ -621,6 +623,16 @@ impl Forwarding {
         let is_its =
             |sent: &InFlight<_>| matches!(sent.pending, PendingSync::Client { session: of, .. } if of == session);
         self.writes.contains_key(&session) || self.syncs.iter().any(is_its)
+    }
+
+    /// Whether the shards may yet get a write that this session has sent through this member.
+    pub fn has_uncommitted(&self, session: SessionId, core: &Core) -> bool {
+        let proposed = self.proposed.iter().filter_map(|(zxid, sent)| match &sent.request {
+            LeaderRequest::Forwarded(request, _) => Some((*zxid, request.session)),
+            LeaderRequest::Revalidate(..) => None,
+        });
+        let mut logged = proposed.chain(self.ordered.iter().map(|(zxid, submit)| (*zxid, submit.session)));
+        self.writes.contains_key(&session) || logged.any(|(zxid, of)| of == session && zxid > core.zxids.released)
     }
 
     /// Whether the leader owes this server's own clients nothing.

@@ -115,9 +115,12 @@ impl Member {
             LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
             LearnerEffect::Revalidated { session, valid } => {
                 let following = self.role.following();
-                if let Some(move_count) =
-                    self.forwarding.on_revalidated(Revalidated { session, valid }, &mut self.grants, following, cx)
-                {
+                if let Some(move_count) = self.forwarding.on_revalidated(
+                    Revalidated { session, valid },
+                    &mut self.clients.grants,
+                    following,
+                    cx,
+                ) {
                     self.election_hold.on_granted(session, move_count);
                 }
             }
