@@ -933,7 +933,13 @@ fn the_table_of_limits_is_true() {
             "reply bytes sent per turn",
             format!("{}, {} to one client", mib(limits::TURN_SENT_BYTES), mib(limits::SEND_CHUNK_BYTES)),
         ),
-        ("input that is read while replies wait", mib(limits::READ_AHEAD_BYTES_MAX)),
+        (
+            "input that is read while replies wait",
+            format!(
+                "{} per connection, at most a quarter of the client memory; half of it for all connections",
+                mib(limits::READ_AHEAD_BYTES_MAX)
+            ),
+        ),
         ("unread replies per connection", mib(limits::CONN_OUTPUT_PAUSE_BYTES)),
         ("unread watch events per connection", mib(limits::CONN_OUTPUT_MAX_BYTES)),
         (

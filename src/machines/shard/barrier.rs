@@ -138,12 +138,14 @@ impl Shard {
         None
     }
 
+    #[inline(never)]
     pub(super) fn on_move_pending(&mut self, conn: ConnId) {
         if let Some(c) = self.clients.conns.get_mut(conn) {
             c.extras.used().pending_move = Some(PendingMove { holds_read: false });
         }
     }
 
+    #[inline(never)]
     pub(super) fn on_move_committed(&mut self, conn: ConnId, now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let held_read = c.extras.used().pending_move.take().is_some_and(|it| it.holds_read);

@@ -144,6 +144,13 @@ impl Extras {
         self.0.as_ref().map_or(0, |used| used.read_ahead.memory())
     }
 
+    #[inline]
+    fn memory(&self) -> usize {
+        let Some(used) = &self.0 else { return 0 };
+        std::hint::cold_path();
+        used.read_ahead.memory() + used.oversized.as_ref().map_or(0, |request| request.record.len())
+    }
+
     pub fn stuck_since(&self) -> Option<Instant> {
         self.0.as_ref()?.read_ahead.stuck_since
     }
@@ -152,6 +159,7 @@ impl Extras {
     #[inline]
     pub fn on_sent(&mut self, left: usize) {
         if let Some(used) = &mut self.0 {
+            std::hint::cold_path();
             used.read_ahead.stuck_since = None;
             used.wide.iter_mut().for_each(|wide| wide.on_sent(left));
         }
@@ -295,8 +303,7 @@ impl Conn {
     #[inline]
     pub fn memory(&self) -> usize {
         let sliced = self.sliced.as_ref().map_or(0, |sliced| sliced.memory());
-        let oversized = self.extras.oversized().map_or(0, |request| request.record.len());
-        let input = self.input.capacity() + oversized + self.extras.read_ahead_bytes();
+        let input = self.input.capacity() + self.extras.memory();
         input + self.output.capacity() + self.identity_and_tls_bytes as usize + sliced
     }
 

@@ -12,7 +12,7 @@ use crate::admin::Survey;
 const GRID: &str = "            word        handshake   request     reply       granted     refused     hangup      report      service     peer_gone
 Accepted    Asking      Connecting  x           x           x           x           x           =           =           Gone
 Connecting  =           =           =           x           Live        x           x           =           x           Gone
-Live        x           x           =           x           x           x           x           =           x           Gone
+Live        x           x           =           x           =           x           x           =           x           Gone
 Asking      =           =           =           x           x           x           x           x           =           Gone
 Closing     .           .           .           .           .           .           .           .           .           Gone
 ";

@@ -123,6 +123,8 @@ impl Shard {
     }
 
     /// Closes the connection at once if the length of an incomplete frame shows that it will be refused (parity W-07).
+    #[cold]
+    #[inline(never)]
     fn on_incomplete_frame(&mut self, conn: ConnId, rest: &[u8], now: Now, out: &mut Effects) {
         // On a slow link, the client's pings wait behind a long request.
         if rest.len() >= LONG_REQUEST_BYTES

@@ -71,6 +71,7 @@ impl Conn {
 
 impl Shard {
     #[cold]
+    #[inline(never)]
     pub(super) fn keep_read_ahead(&mut self, conn: ConnId, bytes: &[u8], last_active: Instant, now: Now) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let read_ahead = &mut c.extras.used().read_ahead;
@@ -82,6 +83,7 @@ impl Shard {
 
     /// Moves the next piece to the input, if the connection has room for requests. Returns whether it has.
     #[cold]
+    #[inline(never)]
     pub(super) fn refill_input(&mut self, conn: ConnId) -> bool {
         if !self.clients.conns.get(conn).is_some_and(|c| self.clients.has_room_for_input(c)) {
             return false;

@@ -77,9 +77,15 @@ impl Clients {
         if c.needs_recount() {
             self.conns.recount(conn);
         }
-        if may_read && is_reading {
-            return;
+        if !(may_read && is_reading) {
+            self.pause_or_resume(conn, out);
         }
+    }
+
+    #[inline(never)]
+    fn pause_or_resume(&mut self, conn: ConnId, out: &mut Effects) {
+        let Some(c) = self.conns.get(conn) else { return };
+        let (may_read, is_reading) = (self.may_read(c), c.is_reading);
         if self.wants_input(conn) && !is_reading {
             out.resume.push(conn);
         }

@@ -1,4 +1,4 @@
-//! Read barriers, and the indexes of pages. `tests/ensemble/extensions.py` has the meaning of each operation.
+//! Read barriers, and the indexes of pages. `tests/ensemble/test_extensions.py` has the meaning of each operation.
 
 use ringkeeper_state::mail::{Answer, Changes, Entry, Service, ToReplica};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Origin, ShardId, Xid};
