@@ -9,6 +9,7 @@ use ringkeeper_wire::codec::txn::Txn;
 
 use super::model::{CONFIG, Model};
 use super::write_model::BAD_ARGUMENTS;
+use crate::failure::{Failure, broken};
 
 /// More than the list of members takes, which each of them writes by itself, and than the usage of quotas can grow by.
 const UNKNOWN_BYTES: u64 = 2048;
@@ -71,7 +72,7 @@ impl Capacity {
     }
 
     /// Checks the model's weight after `txn`. `before` is its [`Capacity::weight`] before `txn`.
-    pub fn check_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), String> {
+    pub fn check_growth(&self, model: &Model, txn: &Txn<'_>, before: u64) -> Result<(), Failure> {
         // A deletion may free more than the model knows of, and a new list of members is never refused.
         let only_adds = |op: &Txn<'_>| match op {
             Txn::Create { .. } | Txn::Check { .. } => true,
@@ -81,7 +82,7 @@ impl Capacity {
         let is_checked = if let Txn::Multi(ops) = txn { ops.iter().all(only_adds) } else { only_adds(txn) };
         match self.weight(model) {
             after if is_checked && after > before.max(self.highest) => {
-                Err(format!("the tree grows from {before} to {after} bytes, beyond {self:?} (invariant 52)"))
+                Err(broken!([52], "the tree grows from {before} to {after} bytes, beyond {self:?}"))
             }
             _ => Ok(()),
         }

@@ -16,6 +16,7 @@ use super::protocol::{Event, Hello, Op, Reply, Welcome, password};
 use super::reads;
 use super::watches::{Mode, Watches};
 use super::write_model::{BAD_ARGUMENTS, MARSHALLING_ERROR, NO_WATCHER, UNIMPLEMENTED, valid};
+use crate::failure::{Failure, broken};
 
 /// How long a member may take to report a sign of life and have the report confirmed.
 pub const REPORT_US: u64 = 200_000;
@@ -143,7 +144,7 @@ impl ClientChecker {
     }
 
     /// Checks new output.
-    pub fn on_output(&mut self, bytes: &[u8], context: &mut ServerContext<'_>) -> Result<(), String> {
+    pub fn on_output(&mut self, bytes: &[u8], context: &mut ServerContext<'_>) -> Result<(), Failure> {
         self.checked_bytes += bytes.len();
         if self.hostile {
             return Ok(());
@@ -165,14 +166,15 @@ impl ClientChecker {
 
     /// Checks the output after a call into the shard: it must contain all events of the transactions that the shard has
     /// applied. A long list is written in several turns, and events of this time come behind it.
-    pub fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), String> {
+    pub fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), Failure> {
         let awaits_list = self.asked.front().is_some_and(|asked| is_list(&asked.op));
         if self.phase == ConnPhase::Live && !self.hostile && !awaits_list {
             self.advance(context.model, context.applied.1);
             if let Some((zxid, event)) = self.expected.front() {
                 let cause = context.model.step(*zxid).map(|step| (&step.header, &step.txn, &step.triggers));
-                return Err(format!(
-                    "the watch event {event:?} of {zxid:#x} was not sent to {:?} (invariant 10); its cause is {cause:?}",
+                return Err(broken!(
+                    [10],
+                    "the watch event {event:?} of {zxid:#x} was not sent to {:?}; its cause is {cause:?}",
                     self.ids
                 ));
             }
@@ -180,7 +182,7 @@ impl ClientChecker {
         Ok(())
     }
 
-    fn on_frame(&mut self, payload: &[u8], context: &mut ServerContext<'_>) -> Result<(), String> {
+    fn on_frame(&mut self, payload: &[u8], context: &mut ServerContext<'_>) -> Result<(), Failure> {
         match std::mem::replace(&mut self.phase, ConnPhase::Live) {
             ConnPhase::Handshake(hello) => self.on_welcome(payload, &hello, context),
             ConnPhase::Over => Err("output after the last word".into()),
@@ -191,11 +193,11 @@ impl ClientChecker {
         }
     }
 
-    fn on_welcome(&mut self, payload: &[u8], hello: &Hello, context: &mut ServerContext<'_>) -> Result<(), String> {
+    fn on_welcome(&mut self, payload: &[u8], hello: &Hello, context: &mut ServerContext<'_>) -> Result<(), Failure> {
         let welcome = Welcome::decode(payload, hello.old).map_err(|error| error.to_string())?;
         if welcome.session == 0 {
             if welcome.timeout_ms != 0 || welcome.password != [0; 16] || hello.session == 0 {
-                return Err(format!("refused {hello:?} with {welcome:?}"));
+                return Err(format!("refused {hello:?} with {welcome:?}").into());
             }
             // A local session may be refused by another member, and become a global one meanwhile.
             let lives_at = |zxid| context.model.session_at(hello.session, zxid).is_some();
@@ -203,17 +205,17 @@ impl ClientChecker {
                 && lives_at(self.committed_at_hello)
                 && lives_at(context.durable)
             {
-                return Err(format!("session {:#x} lives, and is called expired (invariant 50)", hello.session));
+                return Err(broken!([50], "session {:#x} lives, and is called expired", hello.session));
             }
             self.phase = ConnPhase::Over;
             return Ok(());
         }
         let clamped = hello.timeout_ms.clamp(context.min_timeout_ms, context.max_timeout_ms);
         if welcome.timeout_ms != clamped || welcome.password != password(welcome.session) {
-            return Err(format!("{hello:?} was granted {welcome:?}"));
+            return Err(format!("{hello:?} was granted {welcome:?}").into());
         }
         if hello.session != 0 && (welcome.session != hello.session || hello.password != welcome.password) {
-            return Err(format!("{hello:?} was granted {welcome:?} (invariant 18)"));
+            return Err(broken!([18], "{hello:?} was granted {welcome:?}"));
         }
         // The session must exist at the zxid of the grant, which the answer does not contain. If a disk hangs for a
         // whole timeout, one batch may have the grant and, behind it, the end of the session.
@@ -221,12 +223,14 @@ impl ClientChecker {
         let is_upgrading = context.upgrading.contains(&welcome.session) && !context.model.session_ever(welcome.session);
         let is_global = context.model.session_lives_within(welcome.session, before, after);
         if !(is_global || is_upgrading || context.is_local(welcome.session)) {
-            return Err(format!("session {:#x} was granted but does not live (invariant 18, 33)", welcome.session));
+            return Err(broken!([18, 33], "session {:#x} was granted but does not live", welcome.session));
         }
         if hello.last_zxid_seen > context.applied.1 {
-            return Err(format!(
-                "a client that saw {:#x} was let in at {:#x} (invariant 4)",
-                hello.last_zxid_seen, context.applied.1
+            return Err(broken!(
+                [4],
+                "a client that saw {:#x} was let in at {:#x}",
+                hello.last_zxid_seen,
+                context.applied.1
             ));
         }
         self.session = welcome.session;
@@ -237,7 +241,7 @@ impl ClientChecker {
         Ok(())
     }
 
-    fn on_event(&mut self, reply: &Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), String> {
+    fn on_event(&mut self, reply: &Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), Failure> {
         let event = reply.event().map_err(|error| error.to_string())?;
         self.events += 1;
         if reply.zxid == -1 {
@@ -248,23 +252,22 @@ impl ClientChecker {
         self.advance(context.model, reply.zxid);
         match self.expected.pop_front() {
             Some((zxid, expected)) if zxid == reply.zxid && expected == event => Ok(()),
-            expected => Err(format!(
-                "the watch event {event:?} of {:#x} came where {expected:?} was due (invariant 10)",
-                reply.zxid
-            )),
+            expected => {
+                Err(broken!([10], "the watch event {event:?} of {:#x} came where {expected:?} was due", reply.zxid))
+            }
         }
     }
 
     /// Checks that zxids never go back, and that the disk has all of them.
-    fn see_zxid(&mut self, zxid: i64, context: &mut ServerContext<'_>) -> Result<(), String> {
+    fn see_zxid(&mut self, zxid: i64, context: &mut ServerContext<'_>) -> Result<(), Failure> {
         if zxid < self.last_zxid {
-            return Err(format!("zxid {zxid:#x} after {:#x} (invariant 4)", self.last_zxid));
+            return Err(broken!([4], "zxid {zxid:#x} after {:#x}", self.last_zxid));
         }
         if zxid > context.durable {
-            return Err(format!("{zxid:#x} was shown, but only {:#x} is on disk (invariant 33)", context.durable));
+            return Err(broken!([33], "{zxid:#x} was shown, but only {:#x} is on disk", context.durable));
         }
         if zxid > context.applied.1 {
-            return Err(format!("{zxid:#x} was shown by a shard that has applied {:#x}", context.applied.1));
+            return Err(format!("{zxid:#x} was shown by a shard that has applied {:#x}", context.applied.1).into());
         }
         self.last_zxid = zxid;
         *context.shown = zxid.max(*context.shown);
@@ -283,10 +286,10 @@ impl ClientChecker {
         }
     }
 
-    fn on_reply(&mut self, mut reply: Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), String> {
+    fn on_reply(&mut self, mut reply: Reply<'_>, context: &mut ServerContext<'_>) -> Result<(), Failure> {
         self.replies += 1;
         let Some(asked) = self.asked.pop_front() else {
-            return Err(format!("a reply to nothing: xid {}", reply.xid));
+            return Err(format!("a reply to nothing: xid {}", reply.xid).into());
         };
         if self.answered > 0 && asked.at > self.answered + REPORT_US {
             self.silence = (self.answered, asked.at);
@@ -294,9 +297,10 @@ impl ClientChecker {
         self.answered = asked.at;
         let wanted_xid = if asked.op == Op::Ping { -2 } else { asked.xid };
         if reply.xid != wanted_xid {
-            return Err(format!("the reply to xid {} came where {asked:?} was due (invariant 5)", reply.xid));
+            return Err(broken!([5], "the reply to xid {} came where {asked:?} was due", reply.xid));
         }
-        self.check_reply(&asked, &mut reply, context).map_err(|why| format!("{asked:?} answered by {reply:?}: {why}"))
+        self.check_reply(&asked, &mut reply, context)
+            .map_err(|why| why.context(format!("{asked:?} answered by {reply:?}")))
     }
 
     fn check_reply(
@@ -304,7 +308,7 @@ impl ClientChecker {
         asked: &Asked,
         reply: &mut Reply<'_>,
         context: &mut ServerContext<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         match &asked.op {
             Op::Auth { scheme, credential } => return self.on_auth(scheme, credential, reply, context),
             Op::Unknown { .. } => {
@@ -317,20 +321,20 @@ impl ClientChecker {
         self.see_zxid(reply.zxid, context)?;
         let zxid = reply.zxid;
         if zxid < asked.floor_here {
-            return Err(format!("this server had shown {:#x} before the question (invariant 61)", asked.floor_here));
+            return Err(broken!([61], "this server had shown {:#x} before the question", asked.floor_here));
         }
         self.advance(context.model, zxid);
         if let Some((at, event)) = self.expected.front() {
-            return Err(format!("the watch event {event:?} of {at:#x} was not sent before it (invariant 9)"));
+            return Err(broken!([9], "the watch event {event:?} of {at:#x} was not sent before it"));
         }
         if let Op::SetWatches { relative, lists, .. } = &asked.op {
             let expected = self.watches.set(lists, *relative, context.model, zxid, &self.ids);
             let actual = std::mem::take(&mut self.catching_up);
             if expected != actual || reply.error != 0 {
-                return Err(format!("told {actual:?}, due was {expected:?} at {zxid:#x} (invariant 10)"));
+                return Err(broken!([10], "told {actual:?}, due was {expected:?} at {zxid:#x}"));
             }
         } else if !self.catching_up.is_empty() {
-            return Err(format!("events without a cause before it: {:?}", self.catching_up));
+            return Err(format!("events without a cause before it: {:?}", self.catching_up).into());
         }
         match &asked.op {
             op if op.is_write() => self.on_written(asked, reply, context),
@@ -357,48 +361,53 @@ impl ClientChecker {
             Op::SetWatches { .. } | Op::Ping => expect_error(reply, 0),
             Op::Sync { path } => {
                 if zxid < asked.floor {
-                    return Err(format!("sync ended at {zxid:#x}, before {:#x} (invariant 8)", asked.floor));
+                    return Err(broken!([8], "sync ended at {zxid:#x}, before {:#x}", asked.floor));
                 }
                 expect_error(reply, 0)?;
                 let echo = reply.body.string().map_err(|error| error.to_string())?;
                 if echo == path.as_str() { Ok(()) } else { Err("another path".into()) }
             }
-            op => {
-                // A long list shows the moment of its request. `floor_here` limits how old it may be.
-                if zxid < context.applied.0 && !is_list(op) {
-                    return Err(format!("read at {zxid:#x} by a shard at {:#x} (invariant 2)", context.applied.0));
-                }
-                if self.is_linearizable && zxid < asked.floor && *op != Op::WhoAmI {
-                    return Err(format!("a linearizable read is older than {:#x} (invariant 58)", asked.floor));
-                }
-                self.linearizable_reads += u64::from(self.is_linearizable && *op != Op::WhoAmI);
-                if *op != Op::WhoAmI {
-                    context.own_writes.on_read(self.session, asked.xid, zxid)?;
-                }
-                let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
-                reads::check(&viewer, op, reply)?;
-                reads::arm(&mut self.watches, op, reply.error);
-                Ok(())
-            }
+            _ => self.check_read(asked, reply, context),
         }
     }
 
-    fn on_written(&mut self, asked: &Asked, reply: &mut Reply<'_>, context: &ServerContext<'_>) -> Result<(), String> {
+    fn check_read(
+        &mut self,
+        asked: &Asked,
+        reply: &mut Reply<'_>,
+        context: &mut ServerContext<'_>,
+    ) -> Result<(), Failure> {
+        let (op, zxid) = (&asked.op, reply.zxid);
+        // A long list shows the moment of its request. `floor_here` limits how old it may be.
+        if zxid < context.applied.0 && !is_list(op) {
+            return Err(broken!([2], "read at {zxid:#x} by a shard at {:#x}", context.applied.0));
+        }
+        if self.is_linearizable && zxid < asked.floor && *op != Op::WhoAmI {
+            return Err(broken!([58], "a linearizable read is older than {:#x}", asked.floor));
+        }
+        self.linearizable_reads += u64::from(self.is_linearizable && *op != Op::WhoAmI);
+        if *op != Op::WhoAmI {
+            context.own_writes.on_read(self.session, asked.xid, zxid)?;
+        }
+        let viewer = reads::Viewer { model: context.model, zxid, ids: &self.ids, session: self.session };
+        reads::check(&viewer, op, reply)?;
+        reads::arm(&mut self.watches, op, reply.error);
+        Ok(())
+    }
+
+    fn on_written(&mut self, asked: &Asked, reply: &mut Reply<'_>, context: &ServerContext<'_>) -> Result<(), Failure> {
         let Some(&own) = context.ledger.get(&(self.session, asked.xid)) else {
             if asked.op == Op::CloseSession && context.is_local(self.session) {
                 self.phase = ConnPhase::Over;
                 return expect_error(reply, 0);
             }
-            return Err("answered, but no transaction carries it (invariant 1)".into());
+            return Err(broken!([1], "answered, but no transaction carries it"));
         };
         if own > reply.zxid {
-            return Err(format!("its own transaction is {own:#x} (invariant 33)"));
+            return Err(broken!([33], "its own transaction is {own:#x}"));
         }
         if own <= asked.floor {
-            return Err(format!(
-                "its transaction {own:#x} is not after {:#x}, shown before (invariant 1)",
-                asked.floor
-            ));
+            return Err(broken!([1], "its transaction {own:#x} is not after {:#x}, shown before", asked.floor));
         }
         let step = context.model.step(own).ok_or("its transaction is gone")?;
         if let Txn::CloseSession { .. } = step.txn {
@@ -413,7 +422,7 @@ impl ClientChecker {
         credential: &[u8],
         reply: &Reply<'_>,
         context: &ServerContext<'_>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         if reply.zxid != 0 || !reply.body.is_empty() {
             return Err("wanted zxid 0 and no body".into());
         }
@@ -446,6 +455,6 @@ impl ClientChecker {
 pub const KNOWN_DIGESTS: [(&str, &str); 2] =
     [("user:pass", "user:smGaoVKd/cQkjm7b88GyorAUz20="), ("a:b:c", "a:cLzgnoJ6mP5qz3w+mwvPE2vDgu0=")];
 
-pub fn expect_error(reply: &Reply<'_>, code: i32) -> Result<(), String> {
-    if reply.error == code { Ok(()) } else { Err(format!("wanted error {code}")) }
+pub fn expect_error(reply: &Reply<'_>, code: i32) -> Result<(), Failure> {
+    if reply.error == code { Ok(()) } else { Err(format!("wanted error {code}").into()) }
 }

@@ -11,6 +11,7 @@ use super::model::Model;
 use super::own_writes::OwnWrites;
 use super::protocol::Op;
 use super::write_model;
+use crate::failure::{Failure, broken};
 
 /// A write that a client sent.
 #[derive(Clone, Debug)]
@@ -100,28 +101,28 @@ impl Commits {
 
     /// Checks the next transaction of the commit order, and applies it to the model. Returns the session that it
     /// expires, if any.
-    pub fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, String> {
+    pub fn on_txn(&mut self, entry: txn::Entry<'_>) -> Result<Option<Expired>, Failure> {
         let (header, digest, txn) = (entry.header, entry.digest, entry.txn.clone().into_owned());
         let mut expired = Vec::new();
         let shown = std::fmt::from_fn(|f| write!(f, "{header:?} {:?}", entry.txn));
-        self.check_txn(&header, &txn, &mut expired).map_err(|why| format!("{shown}: {why}"))?;
+        self.check_txn(&header, &txn, &mut expired).map_err(|why| why.context(format!("{shown}")))?;
         let is_bare_error = matches!(txn, Txn::Error { .. });
         let weighed = self.capacity.map(|capacity| (capacity, txn.clone(), capacity.weight(&self.model)));
-        self.model.apply(header, txn).map_err(|why| format!("{shown}: {why}"))?;
+        self.model.apply(header, txn).map_err(|why| why.context(format!("{shown}")))?;
         if let Some((capacity, txn, before)) = weighed {
-            capacity.check_growth(&self.model, &txn, before).map_err(|why| format!("{shown}: {why}"))?;
+            capacity.check_growth(&self.model, &txn, before).map_err(|why| why.context(format!("{shown}")))?;
         }
         match digest {
             Some(digest) if digest.version == DIGEST_VERSION && digest.tree == self.model.digest() => {}
             None if is_bare_error => {}
             actual => {
-                return Err(format!("{shown}: digest {actual:?}, due was {} (invariant 42)", self.model.digest()));
+                return Err(broken!([42], "{shown}: digest {actual:?}, due was {}", self.model.digest()));
             }
         }
         Ok(expired.pop())
     }
 
-    fn check_txn(&mut self, header: &txn::TxnHeader, txn: &Txn<'_>, expired: &mut Vec<Expired>) -> Result<(), String> {
+    fn check_txn(&mut self, header: &txn::TxnHeader, txn: &Txn<'_>, expired: &mut Vec<Expired>) -> Result<(), Failure> {
         let (session, xid) = (header.session.0, header.cxid.0);
         match txn {
             Txn::CreateSession { .. } => return Ok(()),
@@ -144,11 +145,11 @@ impl Commits {
             _ => {}
         }
         let Some(sent) = self.sent.get(&(session, xid)) else {
-            return Err("nobody asked for it (invariants 20, 48)".into());
+            return Err(broken!([20, 48], "nobody asked for it"));
         };
         if self.local_sessions && !self.model.session_ever(session) {
             if makes_ephemeral(txn) {
-                return Err("its session is a local one (invariant 44)".into());
+                return Err(broken!([44], "its session is a local one"));
             }
             // Its client has gone to another member, for which the session does not exist.
             if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) && self.came_back.contains(&session) {
@@ -159,17 +160,17 @@ impl Commits {
             if matches!(txn, Txn::Error { code: SESSION_EXPIRED }) {
                 return Ok(());
             }
-            return Err("its session does not live (invariant 18)".into());
+            return Err(broken!([18], "its session does not live"));
         }
         if let Some(before) = self.ledger.insert((session, xid), header.zxid.0) {
-            return Err(format!("it was done at {before:#x} already (invariant 1)"));
+            return Err(broken!([1], "it was done at {before:#x} already"));
         }
         // The request is refused because of its connection. It has no effect, and no place in the order of the
         // session's writes.
         if matches!(txn, Txn::Error { code: SESSION_MOVED }) {
             return match self.came_back.contains(&session) {
                 true => Ok(()),
-                false => Err("its session has never been anywhere else (invariant 15)".into()),
+                false => Err(broken!([15], "its session has never been anywhere else")),
             };
         }
         let (op, ids) = (sent.op.clone(), sent.ids.clone());
@@ -191,16 +192,16 @@ impl Commits {
         match expected.map(|expected| self.within_limit(header, expected)) {
             Some(expected) if same_txn(&expected, txn) => Ok(()),
             Some(expected) if self.capacity.is_some_and(|it| it.may_refuse(&self.model, &expected, txn)) => Ok(()),
-            expected => Err(format!("{op:?} of {ids:?} should have become {expected:?} (invariants 1, 11, 12, 13)")),
+            expected => Err(broken!([1, 11, 12, 13], "{op:?} of {ids:?} should have become {expected:?}")),
         }
     }
 
-    fn check_shared(&mut self, txn: &Txn<'_>) -> Result<(), String> {
+    fn check_shared(&mut self, txn: &Txn<'_>) -> Result<(), Failure> {
         match txn {
             Txn::Multi(ops) => ops.iter().try_for_each(|op| self.check_shared(op)),
             Txn::SetData { data: Some(value), .. } if self.shared_values.insert(value.to_vec()) => Ok(()),
             Txn::Error { .. } => Ok(()),
-            _ => Err("it was done already, or nobody asked for it (invariant 1)".into()),
+            _ => Err(broken!([1], "it was done already, or nobody asked for it")),
         }
     }
 
@@ -222,18 +223,18 @@ impl Commits {
     /// gets the session, and the writes behind its handshake are valid: no server can know that they are older. (This
     /// is why a real client library sends no request before the answer.) Even then each connection keeps its own order,
     /// and a connection that has lost the session never writes again.
-    fn check_order(&mut self, session: i64, xid: i32, link: u64, moment: Moment) -> Result<(), String> {
+    fn check_order(&mut self, session: i64, xid: i32, link: u64, moment: Moment) -> Result<(), Failure> {
         let last = self.last_xid.entry(session).or_default();
         if xid <= *last && moment == Moment::AfterGrant {
-            return Err(format!("it comes after xid {last} of its session (invariant 6)"));
+            return Err(broken!([6], "it comes after xid {last} of its session"));
         }
         *last = xid.max(*last);
         if self.left.contains(&link) {
-            return Err(format!("link {link} had lost its session (invariant 6)"));
+            return Err(broken!([6], "link {link} had lost its session"));
         }
         match self.writer.insert(session, (link, xid)) {
             Some((before, last)) if before == link && xid <= last => {
-                Err(format!("it comes after xid {last} of link {link} (invariant 6)"))
+                Err(broken!([6], "it comes after xid {last} of link {link}"))
             }
             Some((before, _)) if before != link => {
                 self.left.insert(before);
@@ -243,7 +244,7 @@ impl Commits {
         }
     }
 
-    fn check_reaping(&self, path: &str, wall_ms: i64) -> Result<(), String> {
+    fn check_reaping(&self, path: &str, wall_ms: i64) -> Result<(), Failure> {
         let node = self.model.node(path).ok_or("reaped, but it does not exist")?;
         let age = wall_ms - node.mtime;
         let unused = match (node.is_container(), node.ttl()) {
@@ -252,7 +253,7 @@ impl Commits {
             (_, Some(ttl)) => age > ttl,
             _ => false,
         };
-        if unused && node.children.is_empty() { Ok(()) } else { Err(format!("reaped, but it is {node:?}")) }
+        if unused && node.children.is_empty() { Ok(()) } else { Err(format!("reaped, but it is {node:?}").into()) }
     }
 }
 

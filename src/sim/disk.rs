@@ -17,6 +17,7 @@ use ringkeeper_state::snapshot::{SnapshotHead, check_named, read_head};
 use ringkeeper_wire::base::{Zxid, limits};
 
 use super::rng::Rng;
+use crate::failure::{Failure, broken};
 
 pub const SECTOR_BYTES: usize = 512;
 
@@ -124,6 +125,11 @@ impl Disk {
         self.segments.remove(&id.0);
     }
 
+    #[cfg(test)]
+    pub(super) fn lose_snapshot(&mut self, zxid: Zxid) {
+        self.snapshots.remove(&zxid.0);
+    }
+
     pub(super) fn take_snapshots_of(&mut self, old: Disk) {
         self.snapshots = old.snapshots;
     }
@@ -165,7 +171,7 @@ impl Disk {
     }
 
     /// The replica writes a batch. Errors: the replica breaks a promise.
-    pub fn write(&mut self, batch: Batch) -> Result<(), String> {
+    pub fn write(&mut self, batch: Batch) -> Result<(), Failure> {
         if !self.in_flight.is_empty() {
             return Err("a batch was written while another is under way".into());
         }
@@ -173,16 +179,16 @@ impl Disk {
     }
 
     /// As [`Disk::write`], but other batches may be under way: a sabotage may have reported them too early.
-    pub fn enqueue(&mut self, batch: Batch) -> Result<(), String> {
+    pub fn enqueue(&mut self, batch: Batch) -> Result<(), Failure> {
         let Some(file) = self.segments.get_mut(&batch.segment.0) else {
-            return Err(format!("a batch for {:?}, which is not there", batch.segment));
+            return Err(format!("a batch for {:?}, which is not there", batch.segment).into());
         };
         unpack(batch.segment, file);
         let end = batch.offset as usize + batch.bytes.len();
         let aligned = (batch.offset as usize).is_multiple_of(limits::BLOCK_BYTES)
             && batch.bytes.len().is_multiple_of(limits::BLOCK_BYTES);
         if end > file.len() || !aligned || batch.bytes.is_empty() {
-            return Err(format!("a batch of {} bytes at {} of {}", batch.bytes.len(), batch.offset, file.len()));
+            return Err(format!("a batch of {} bytes at {} of {}", batch.bytes.len(), batch.offset, file.len()).into());
         }
         self.in_flight.push_back(batch);
         Ok(())
@@ -229,9 +235,9 @@ impl Disk {
 
     /// Prepares a segment. A power cut during an earlier preparation may have left a file with this name. It is
     /// replaced.
-    pub fn prepare(&mut self, preparing: Preparing) -> Result<(), String> {
+    pub fn prepare(&mut self, preparing: Preparing) -> Result<(), Failure> {
         if self.last_batch.is_some_and(|(segment, _)| segment >= preparing.segment.0) {
-            return Err(format!("{:?} is prepared although it has been written (invariant 33)", preparing.segment));
+            return Err(broken!([33], "{:?} is prepared although it has been written", preparing.segment));
         }
         self.segments.remove(&preparing.segment.0);
         self.preparing.push(preparing);
@@ -270,20 +276,20 @@ impl Disk {
         }
     }
 
-    pub fn snapshot_open(&mut self, zxid: Zxid) -> Result<(), String> {
+    pub fn snapshot_open(&mut self, zxid: Zxid) -> Result<(), Failure> {
         match self.draft.replace(Draft { zxid, bytes: Vec::new(), closing: false }) {
             None => Ok(()),
-            Some(open) => Err(format!("a snapshot was opened while that of {} is open", open.zxid)),
+            Some(open) => Err(format!("a snapshot was opened while that of {} is open", open.zxid).into()),
         }
     }
 
-    pub fn snapshot_chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
+    pub fn snapshot_chunk(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let draft = self.draft.as_mut().filter(|draft| !draft.closing).ok_or("a chunk without an open snapshot")?;
         draft.bytes.extend_from_slice(bytes);
         Ok(())
     }
 
-    pub fn snapshot_close(&mut self, zxid: Zxid) -> Result<(), String> {
+    pub fn snapshot_close(&mut self, zxid: Zxid) -> Result<(), Failure> {
         let draft = self.draft.as_mut().filter(|draft| draft.zxid == zxid).ok_or("closing no open snapshot")?;
         draft.closing = true;
         Ok(())
@@ -429,7 +435,7 @@ fn tear(sectors: usize, rng: &mut Rng) -> Vec<bool> {
 }
 
 /// The record bodies of a journal batch (`journal/batch.rs` draws the layout), read without the journal's code.
-pub fn records(batch: &[u8]) -> Result<Vec<&[u8]>, String> {
+pub fn records(batch: &[u8]) -> Result<Vec<&[u8]>, Failure> {
     const HEADER_BYTES: usize = 80;
     let word = |at: usize| batch.get(at..at + 4).map(|word| u32::from_le_bytes([word[0], word[1], word[2], word[3]]));
     let (count, payload) = word(12).zip(word(64)).ok_or("a batch shorter than its header")?;

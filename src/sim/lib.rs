@@ -18,6 +18,7 @@ mod client_checker;
 pub mod cluster;
 mod commit;
 mod disk;
+mod failure;
 #[cfg(test)]
 mod fairness;
 mod model;

@@ -11,6 +11,8 @@ use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Acl, Perms, SessionId, Stat, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
+use crate::failure::{Failure, broken};
+
 /// `owner` of a container (parity ZN-12).
 pub const CONTAINER_OWNER: i64 = i64::MIN;
 /// High byte of a TTL node's `owner` (parity ZN-13).
@@ -241,10 +243,10 @@ impl Model {
     }
 
     /// Applies the next transaction. The error tells why it does not fit.
-    pub fn apply(&mut self, header: TxnHeader, txn: Txn<'static>) -> Result<(), String> {
+    pub fn apply(&mut self, header: TxnHeader, txn: Txn<'static>) -> Result<(), Failure> {
         let zxid = header.zxid.0;
         if !follows(self.last(), zxid) {
-            return Err(format!("zxid {zxid:#x} follows {:#x} (invariant 21)", self.last()));
+            return Err(broken!([21], "zxid {zxid:#x} follows {:#x}", self.last()));
         }
         self.triggers.clear();
         match &txn {
@@ -264,7 +266,7 @@ impl Model {
 
     /// The tree becomes what it was at `backup`, without ephemerals and with today's list of members. All sessions end.
     /// `digest`: that of the server's tree.
-    pub fn restore(&mut self, zxid: i64, backup: i64, digest: i64) -> Result<(), String> {
+    pub fn restore(&mut self, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
         let paths: Vec<String> = self.nodes.keys().filter(|path| *path != CONFIG).cloned().collect();
         for path in &paths {
             self.put(zxid, path, self.node_at(path, backup).map(|node| Node::clone(node)));
@@ -281,12 +283,12 @@ impl Model {
         self.steps.push(CommittedTxn { header, txn: Txn::Error { code: 0 }, digest, triggers: Vec::new() });
         match digest == self.digest {
             true => Ok(()),
-            false => Err(format!("{zxid:#x} is not the state of {backup:#x} without its sessions (invariant 54)")),
+            false => Err(broken!([54], "{zxid:#x} is not the state of {backup:#x} without its sessions")),
         }
     }
 
     /// Applies one operation at `header.zxid` without adding a step. For checking a multi.
-    pub fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), String> {
+    pub fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>) -> Result<(), Failure> {
         let zxid = header.zxid.0;
         match txn {
             Txn::Create { kind, path, data, acl, parent_cversion } => {
@@ -313,7 +315,7 @@ impl Model {
                 if let Some(session) = node.session()
                     && self.session(session).is_none()
                 {
-                    return Err(format!("{path} belongs to session {session:#x}, which does not live"));
+                    return Err(format!("{path} belongs to session {session:#x}, which does not live").into());
                 }
                 self.insert(zxid, path, node, *parent_cversion)
             }
@@ -322,7 +324,7 @@ impl Model {
                 let mut node = self.must(path)?;
                 let is_list = matches!(txn, Txn::Reconfig { .. });
                 if *version != if is_list { -1 } else { next_version(node.version) } {
-                    return Err(format!("setData {path} to version {version} from {}", node.version));
+                    return Err(format!("setData {path} to version {version} from {}", node.version).into());
                 }
                 (node.version, node.mzxid, node.mtime) = (*version, zxid, if is_list { 0 } else { header.time.0 });
                 node.data = data.as_ref().map(|bytes| Rc::from(&bytes[..]));
@@ -334,7 +336,7 @@ impl Model {
             Txn::SetAcl { path, acl, version } => {
                 let mut node = self.must(path)?;
                 if *version != next_version(node.aversion) {
-                    return Err(format!("setACL {path} to version {version} from {}", node.aversion));
+                    return Err(format!("setACL {path} to version {version} from {}", node.aversion).into());
                 }
                 node.aversion = *version;
                 node.acl = Rc::new(acl.to_vec());
@@ -346,7 +348,7 @@ impl Model {
             Txn::CreateSession { timeout_ms } => {
                 let id = header.session.0;
                 if self.session_ever(id) {
-                    return Err(format!("session id {id:#x} was issued before (invariant 18)"));
+                    return Err(broken!([18], "session id {id:#x} was issued before"));
                 }
                 self.sessions.insert(id, vec![(zxid, Some(*timeout_ms))]);
                 Ok(())
@@ -361,36 +363,36 @@ impl Model {
         zxid: i64,
         id: i64,
         listed: Option<&[std::borrow::Cow<'_, str>]>,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let mut named: Vec<&str> = listed.ok_or("closeSession without a list")?.iter().map(|path| &**path).collect();
         let order: Vec<String> = named.iter().map(|path| (*path).to_string()).collect();
         named.sort_unstable();
         let owned = self.ephemerals_at(id, zxid);
         if named != owned {
-            return Err(format!("closeSession of {id:#x} lists {named:?}, but it owns {owned:?}"));
+            return Err(format!("closeSession of {id:#x} lists {named:?}, but it owns {owned:?}").into());
         }
         for path in order {
             self.remove(zxid, &path)?;
         }
         match self.session(id) {
             Some(_) => self.sessions.entry(id).or_default().push((zxid, None)),
-            None => return Err(format!("closeSession of {id:#x}, which does not live")),
+            None => return Err(format!("closeSession of {id:#x}, which does not live").into()),
         }
         Ok(())
     }
 
-    fn must(&self, path: &str) -> Result<Node, String> {
-        self.node(path).map(|node| Node::clone(node)).ok_or_else(|| format!("{path} does not exist"))
+    fn must(&self, path: &str) -> Result<Node, Failure> {
+        self.node(path).map(|node| Node::clone(node)).ok_or_else(|| format!("{path} does not exist").into())
     }
 
-    fn insert(&mut self, zxid: i64, path: &str, node: Node, parent_cversion: i32) -> Result<(), String> {
+    fn insert(&mut self, zxid: i64, path: &str, node: Node, parent_cversion: i32) -> Result<(), Failure> {
         let (parent_path, name) = split(path).ok_or_else(|| format!("create {path}"))?;
         let mut parent = self.must(parent_path)?;
         if self.node(path).is_some() {
-            return Err(format!("{path} exists already"));
+            return Err(format!("{path} exists already").into());
         }
         if parent_cversion != parent.cversion.wrapping_add(1) {
-            return Err(format!("create {path} raises cversion {} to {parent_cversion}", parent.cversion));
+            return Err(format!("create {path} raises cversion {} to {parent_cversion}", parent.cversion).into());
         }
         parent.cversion = parent_cversion;
         parent.pzxid = zxid;
@@ -403,12 +405,12 @@ impl Model {
         Ok(())
     }
 
-    fn remove(&mut self, zxid: i64, path: &str) -> Result<(), String> {
+    fn remove(&mut self, zxid: i64, path: &str) -> Result<(), Failure> {
         let node = self.must(path)?;
         let (parent_path, name) = split(path).ok_or_else(|| format!("delete {path}"))?;
         let mut parent = self.must(parent_path)?;
         if !node.children.is_empty() {
-            return Err(format!("delete {path}, which has children"));
+            return Err(format!("delete {path}, which has children").into());
         }
         parent.pzxid = zxid;
         Rc::make_mut(&mut parent.children).remove(name);
@@ -436,11 +438,11 @@ impl Model {
     }
 
     /// Compares a machine's tree with this one at `zxid`, node by node and by digest. An error says how they differ.
-    pub fn describes(&self, tree: &Tree, zxid: i64) -> Result<(), String> {
+    pub fn describes(&self, tree: &Tree, zxid: i64) -> Result<(), Failure> {
         let mut count = 0;
         for (path, expected) in self.tree_at(zxid) {
             count += 1;
-            let Some(node) = tree.get(path) else { return Err(format!("{path} is missing")) };
+            let Some(node) = tree.get(path) else { return Err(format!("{path} is missing").into()) };
             if self.numbers_list && path == CONFIG && expected.mzxid == 0 {
                 continue;
             }
@@ -449,24 +451,24 @@ impl Model {
                 || stat != expected.stat()
                 || node.acl() != expected.acl.as_slice()
             {
-                return Err(format!("{path} is {:?} {:?}, due was {expected:?}", node.stat(), node.acl()));
+                return Err(format!("{path} is {:?} {:?}, due was {expected:?}", node.stat(), node.acl()).into());
             }
             let mut names: Vec<&str> = tree.children(&node).collect();
             names.sort_unstable();
             if names.len() != expected.children.len()
                 || names.iter().zip(expected.children.iter()).any(|(name, expected)| name != expected)
             {
-                return Err(format!("{path} has children {names:?}, due were {:?}", expected.children));
+                return Err(format!("{path} has children {names:?}, due were {:?}", expected.children).into());
             }
         }
         if tree.digest() != self.digest_at(zxid) {
-            return Err(format!("the digest is {}, due was {} (invariant 42)", tree.digest(), self.digest_at(zxid)));
+            return Err(broken!([42], "the digest is {}, due was {}", tree.digest(), self.digest_at(zxid)));
         }
         // The root counts twice (parity ZN-29).
         if tree.znode_count() == count + 1 {
             Ok(())
         } else {
-            Err(format!("{} znodes, due were {}", tree.znode_count(), count + 1))
+            Err(format!("{} znodes, due were {}", tree.znode_count(), count + 1).into())
         }
     }
 

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::failure::{Failure, broken};
+
 #[derive(Default)]
 pub struct OwnWrites {
     /// The zxids of the writes that have taken effect, by (session, xid).
@@ -12,18 +14,18 @@ pub struct OwnWrites {
 }
 
 impl OwnWrites {
-    pub fn on_committed(&mut self, session: i64, xid: i32, zxid: i64) -> Result<(), String> {
+    pub fn on_committed(&mut self, session: i64, xid: i32, zxid: i64) -> Result<(), Failure> {
         self.writes.insert((session, xid), zxid);
         match self.last_read.get(&session).filter(|read| **read > xid) {
-            Some(read) => Err(format!("its session's later read {read} has missed it (invariant 6)")),
+            Some(read) => Err(broken!([6], "its session's later read {read} has missed it")),
             None => Ok(()),
         }
     }
 
-    pub fn on_read(&mut self, session: i64, xid: i32, zxid: i64) -> Result<(), String> {
+    pub fn on_read(&mut self, session: i64, xid: i32, zxid: i64) -> Result<(), Failure> {
         self.last_read.entry(session).and_modify(|last| *last = xid.max(*last)).or_insert(xid);
         match self.writes.range((session, i32::MIN)..(session, xid)).next_back().filter(|(_, at)| **at > zxid) {
-            Some(((_, write), at)) => Err(format!("it misses its session's write {write} at {at:#x} (invariant 6)")),
+            Some(((_, write), at)) => Err(broken!([6], "it misses its session's write {write} at {at:#x}")),
             None => Ok(()),
         }
     }

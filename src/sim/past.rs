@@ -12,6 +12,7 @@ use ringkeeper_wire::base::{Acl, Perms, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
 
 use crate::Summary;
+use crate::failure::Failure;
 use crate::model::{CommittedTxn, Model, Node};
 use crate::rng::Rng;
 
@@ -78,7 +79,7 @@ fn znode(path: &str, node: &Node) -> Znode {
 }
 
 impl Examiner<'_> {
-    pub fn ask(&self, rng: &mut Rng, summary: &mut Summary) -> Result<(), String> {
+    pub fn ask(&self, rng: &mut Rng, summary: &mut Summary) -> Result<(), Failure> {
         let all = std::iter::successors(self.model.step_after(0), |step| self.model.step_after(step.header.zxid.0));
         let steps = Vec::from_iter(all.take_while(|step| step.header.zxid.0 <= self.through));
         let rows = Vec::from_iter(steps.iter().flat_map(|step| rows_of(step)));
@@ -107,12 +108,13 @@ impl Examiner<'_> {
         };
         let depth = rng.chance(400).then(|| rng.below(3) as u32);
         query.until = rng.chance(300).then(|| *rng.pick(&[Moment::Zxid(Zxid(row.0)), Moment::Time(WallMs(row.1))]));
-        let excused = |result: Result<Result<(), String>, Error>| {
-            result.unwrap_or_else(|error| if (self.is_excused)(&error) { Ok(()) } else { Err(error.to_string()) })
+        let excused = |result: Result<Result<(), Failure>, Error>| {
+            result
+                .unwrap_or_else(|error| if (self.is_excused)(&error) { Ok(()) } else { Err(error.to_string().into()) })
         };
-        excused(self.check_changes(&steps, &rows, query.clone())).map_err(|why| format!("{query:?}: {why}"))?;
+        excused(self.check_changes(&steps, &rows, query.clone())).map_err(|why| why.context(format!("{query:?}")))?;
         excused(self.check_past(&steps, top, at, depth, summary))
-            .map_err(|why| format!("{top} at {at:?}, depth {depth:?}: {why}"))
+            .map_err(|why| why.context(format!("{top} at {at:?}, depth {depth:?}")))
     }
 
     fn check_changes(
@@ -120,7 +122,7 @@ impl Examiner<'_> {
         steps: &[&CommittedTxn],
         rows: &[Row],
         mut query: Query,
-    ) -> Result<Result<(), String>, Error> {
+    ) -> Result<Result<(), Failure>, Error> {
         let seen = match (self.source.changes(&query, Some(self)), query.until) {
             (Err(Error::TooOld { from, .. }), Some(until)) if is_before(until, from) => return Ok(Ok(())),
             (answer, _) => answer?,
@@ -133,7 +135,7 @@ impl Examiner<'_> {
                 .chain(self.tree.get(&change.path).map(|it| it.acl()))
                 .any(|it| !self.may(it, Perms::READ))
             {
-                return Ok(Err(format!("a stranger sees {change:?}")));
+                return Ok(Err(format!("a stranger sees {change:?}").into()));
             }
         }
         let (mut listed, mut has_gap, mut gaps) = (Vec::new(), false, Vec::new());
@@ -174,7 +176,7 @@ impl Examiner<'_> {
         Ok(if is_right {
             Ok(())
         } else {
-            Err(format!("after {after:#x}, gap {has_gap}: {listed:x?}, due was {due:x?}"))
+            Err(format!("after {after:#x}, gap {has_gap}: {listed:x?}, due was {due:x?}").into())
         })
     }
 
@@ -209,7 +211,7 @@ impl Examiner<'_> {
         at: Moment,
         depth: Option<u32>,
         summary: &mut Summary,
-    ) -> Result<Result<(), String>, Error> {
+    ) -> Result<Result<(), Failure>, Error> {
         let mut past = match self.source.past(top, at, depth, None) {
             Err(Error::TooOld { from, .. }) if is_before(at, from) => return Ok(Ok(())),
             past => past?,
@@ -224,7 +226,7 @@ impl Examiner<'_> {
         let zxid = if matches!(at, Moment::Time(_)) && is_at_gap(&past, zxid) { past.zxid.0 } else { zxid };
         let due = self.subtree(top, zxid, depth);
         if past.zxid != Zxid(zxid) || past.znodes != due {
-            return Ok(Err(format!("{past:?}, due at {zxid:#x} was {due:?}")));
+            return Ok(Err(format!("{past:?}, due at {zxid:#x} was {due:?}").into()));
         }
         let shown = match self.source.past(top, at, depth, Some(self)) {
             Err(Error::Hidden(_)) => Vec::new(),
@@ -238,7 +240,7 @@ impl Examiner<'_> {
                 || self.tree.get(&it.path).is_some_and(|now| !self.may(now.acl(), Perms::READ))
         };
         if let Some(znode) = shown.iter().find(is_closed) {
-            return Ok(Err(format!("a stranger sees {znode:?}")));
+            return Ok(Err(format!("a stranger sees {znode:?}").into()));
         }
         summary.past_reads += 1;
         let has_parent =
@@ -267,7 +269,7 @@ fn resolve(steps: &[&CommittedTxn], at: Moment) -> i64 {
 }
 
 /// Carries the plan out as a server would. Afterwards only what the plan has named may differ from then.
-fn check_undo(top: &str, then: &Past, now: &[Znode]) -> Result<(), String> {
+fn check_undo(top: &str, then: &Past, now: &[Znode]) -> Result<(), Failure> {
     let plan = undo::plan(then, now);
     let mut tree = BTreeMap::from_iter(now.iter().map(|znode| (znode.path.clone(), znode.clone())));
     let is_persistent = |znode: &Znode| znode.stat.ephemeral_owner.0 == 0;
@@ -289,7 +291,7 @@ fn check_undo(top: &str, then: &Past, now: &[Znode]) -> Result<(), String> {
             (Step::Delete { version, .. }, Some((true, it))) if it.stat.version == version && is_empty => {
                 drop(tree.remove(&path))
             }
-            _ => return Err(format!("a server would refuse the undo's {step:?}")),
+            _ => return Err(format!("a server would refuse the undo's {step:?}").into()),
         }
     }
     let content = |znode: &Znode| {
@@ -303,5 +305,5 @@ fn check_undo(top: &str, then: &Past, now: &[Znode]) -> Result<(), String> {
     };
     let (undone, due) =
         (Vec::from_iter(tree.values().filter_map(content)), Vec::from_iter(then.znodes.iter().filter_map(content)));
-    if undone == due { Ok(()) } else { Err(format!("the undo leaves {undone:?}, due was {due:?}")) }
+    if undone == due { Ok(()) } else { Err(format!("the undo leaves {undone:?}, due was {due:?}").into()) }
 }

@@ -9,6 +9,7 @@ use super::model::{CommittedTxn, Model, Node, shared};
 use super::protocol::{Op, Reply, Slot, slots};
 use super::watches::{Mode, Table, Watches};
 use super::write_model::{NO_AUTH, NO_NODE, permits, valid};
+use crate::failure::{Failure, broken};
 
 /// The client that reads, and the zxid of its reply.
 pub struct Viewer<'a> {
@@ -25,12 +26,12 @@ impl<'a> Viewer<'a> {
     }
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(actual: &T, expected: &T) -> Result<(), String> {
-    if actual == expected { Ok(()) } else { Err(format!("told {actual:?}, due was {expected:?} (invariants 2, 14)")) }
+fn same<T: PartialEq + std::fmt::Debug>(actual: &T, expected: &T) -> Result<(), Failure> {
+    if actual == expected { Ok(()) } else { Err(broken!([2, 14], "told {actual:?}, due was {expected:?}")) }
 }
 
 /// Checks the reply to a read.
-pub fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), String> {
+pub fn check(viewer: &Viewer<'_>, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let perms = if matches!(op, Op::GetAcl { .. }) { Perms::READ | Perms::ADMIN } else { Perms::READ };
     let node = match op {
         Op::Exists { path, .. } if path.contains('\0') => return expect_error(reply, -8),
@@ -55,7 +56,7 @@ fn content(
     op: &Op,
     node: Option<&Node>,
     reply: &mut Reply<'_>,
-) -> Result<Result<(), String>, Malformed> {
+) -> Result<Result<(), Failure>, Malformed> {
     let r = &mut reply.body;
     let stat = node.map(Node::stat).unwrap_or_default();
     let told_stat = |path: &str, r: &mut Reader<'_>| Ok::<_, Malformed>(shared(path, r.stat()?));
@@ -120,7 +121,7 @@ fn content(
             let actual = actual.into_iter().zip(ops).map(|(slot, op)| comparable(slot, op)).collect();
             same(&actual, &expected)
         }
-        (op, _) => Err(format!("{op:?} is not judged here")),
+        (op, _) => Err(format!("{op:?} is not judged here").into()),
     };
     Ok(verdict.and_then(|()| if r.is_empty() { Ok(()) } else { Err("bytes behind the record".into()) }))
 }
@@ -171,7 +172,7 @@ pub fn arm(watches: &mut Watches, op: &Op, error: i32) {
 }
 
 /// Checks the reply to a write against its own transaction.
-pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Reply<'_>) -> Result<(), String> {
+pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Reply<'_>) -> Result<(), Failure> {
     let zxid = step.header.zxid.0;
     let stat_of = |path: &str| model.node_at(path, zxid).map(|node| node.stat()).unwrap_or_default();
     if let Txn::Error { code } = step.txn {
@@ -206,19 +207,14 @@ pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Re
             let actual = slots(r).map_err(|error| error.to_string())?;
             check_slots(ops, txns, &actual, &stat_of)
         }
-        (_, txn) => Err(format!("its transaction is {txn:?}")),
+        (_, txn) => Err(format!("its transaction is {txn:?}").into()),
     };
     verdict.and_then(|()| if r.is_empty() { Ok(()) } else { Err("bytes behind the record".into()) })
 }
 
-fn check_slots(ops: &[Op], txns: &[Txn<'_>], actual: &[Slot], stat_of: &dyn Fn(&str) -> Stat) -> Result<(), String> {
+fn check_slots(ops: &[Op], txns: &[Txn<'_>], actual: &[Slot], stat_of: &dyn Fn(&str) -> Stat) -> Result<(), Failure> {
     if actual.len() != ops.len() || txns.len() != ops.len() {
-        return Err(format!(
-            "{} operations, {} transactions, {} slots (invariant 13)",
-            ops.len(),
-            txns.len(),
-            actual.len()
-        ));
+        return Err(broken!([13], "{} operations, {} transactions, {} slots", ops.len(), txns.len(), actual.len()));
     }
     let failed = txns.iter().any(|txn| matches!(txn, Txn::Error { .. }));
     for (index, ((op, txn), slot)) in ops.iter().zip(txns).zip(actual).enumerate() {
@@ -247,7 +243,7 @@ fn check_slots(ops: &[Op], txns: &[Txn<'_>], actual: &[Slot], stat_of: &dyn Fn(&
             _ => false,
         };
         if !fits {
-            return Err(format!("slot {index} says {slot:?} of {txn:?} (invariant 13)"));
+            return Err(broken!([13], "slot {index} says {slot:?} of {txn:?}"));
         }
     }
     Ok(())

@@ -7,6 +7,7 @@ use ringkeeper_wire::codec::txn::Txn;
 use super::model::{CONFIG, Model};
 use super::protocol::Op;
 use super::write_model::{BAD_ARGUMENTS, NO_AUTH};
+use crate::failure::{Failure, broken};
 
 const NEW_CONFIG_NO_QUORUM: i32 = -13;
 const RECONFIG_IN_PROGRESS: i32 = -14;
@@ -24,7 +25,7 @@ pub fn voters(text: &str) -> u64 {
 }
 
 /// Checks the transaction that a `reconfig` has become.
-pub fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), String> {
+pub fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), Failure> {
     let (Op::Reconfig { joining, leaving, members, version }, Some(node)) = (op, model.node(CONFIG)) else {
         return Err("there is no list of servers".into());
     };
@@ -45,5 +46,5 @@ pub fn check(model: &Model, zxid: i64, op: &Op, txn: &Txn<'_>) -> Result<(), Str
         Txn::Reconfig { data, .. } => !is_bad && data.as_deref() == Some(expected.as_bytes()),
         _ => false,
     };
-    if is_right { Ok(()) } else { Err(format!("{op:?} of {before:?} is not that (invariant 36)")) }
+    if is_right { Ok(()) } else { Err(broken!([36], "{op:?} of {before:?} is not that")) }
 }

@@ -18,6 +18,7 @@ pub struct Violation {
     pub test: &'static str,
     pub seed: u64,
     pub step: u64,
+    pub invariants: Vec<Invariant>,
     pub what: String,
     pub trace: Vec<String>,
 }
@@ -29,8 +30,7 @@ pub struct Invariant(pub u8);
 impl Violation {
     /// The invariants that the failed check cites. A panic cites none.
     pub fn invariants(&self) -> Vec<Invariant> {
-        let lists = self.what.split("(invariant").skip(1).filter_map(|rest| rest.split_once(')'));
-        lists.flat_map(|(list, _)| list.split([' ', ','])).filter_map(|word| word.parse().ok().map(Invariant)).collect()
+        self.invariants.clone()
     }
 }
 
@@ -41,7 +41,7 @@ impl std::fmt::Display for Violation {
         }
         let Violation { test, seed, step, what, .. } = self;
         writeln!(f, "seed {seed} broke a promise at step {step}: {what}")?;
-        write!(f, "replay: RINGKEEPER_SEED={seed} cargo test --profile checked --test {test} replay -- --nocapture")
+        write!(f, "replay: RINGKEEPER_SEED={seed} cargo test --test {test} replay -- --nocapture")
     }
 }
 
@@ -57,12 +57,4 @@ pub(super) fn run_traced(
             Box::new(Violation { what: format!("{}; and the replay differs: {other:?}", violation.what), ..violation })
         }
     })
-}
-
-#[test]
-fn only_cited_numbers_are_invariants() {
-    let of = |what: &str| Violation { test: "", seed: 0, step: 0, what: what.into(), trace: Vec::new() }.invariants();
-    assert_eq!(of("0x33 is lost after 19 ms (invariant 6)"), [Invariant(6)]);
-    assert_eq!(of("a digest (invariants 2, 42), at 7"), [Invariant(2), Invariant(42)]);
-    assert_eq!(of("a machine panics: 33"), []);
 }

@@ -102,7 +102,7 @@ fn multi(model: &mut Model, header: &TxnHeader, ops: &[Op], ids: &[Id], extended
             touched.extend(usage_node(path).map(str::to_string));
         }
         if let Err(why) = model.apply_one(header, &txn) {
-            unreachable!("judged legal, but {why}");
+            unreachable!("judged legal, but {why:?}");
         }
         done.push(txn);
     }

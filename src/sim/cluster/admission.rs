@@ -14,6 +14,7 @@ use super::member::Stop;
 use super::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
+use crate::failure::{Failure, broken};
 use crate::model::CONFIG;
 use crate::protocol::Op;
 use crate::reconfig;
@@ -131,7 +132,7 @@ impl<M: Machine> Cluster<M> {
 
     /// A voter is down while another is replaced by a server that it does not know. Then only these two are left, and
     /// must serve.
-    pub(super) fn must_outlive_an_old_list(&mut self) -> Result<(), String> {
+    pub(super) fn must_outlive_an_old_list(&mut self) -> Result<(), Failure> {
         let is_whole = self.liveness.away.is_empty() && self.members.iter().all(|member| !member.lost);
         let is_fit = M::SPEAKS_ZAB && self.plan.reconfigs && !self.plan.hostile_peers && self.members.len() > 3;
         if !is_whole || !is_fit || !self.rng.chance(500) {
@@ -151,7 +152,7 @@ impl<M: Machine> Cluster<M> {
         order.iter().filter(|member| ![stale, joins].contains(member)).for_each(|member| self.send_away(*member));
         self.liveness.away.retain(|member| *member != stale);
         self.boot(stale)?;
-        self.must_serve().map_err(|why| format!("member {stale} has missed that {joins} joined: {why}"))?;
+        self.must_serve().map_err(|why| why.context(format!("member {stale} has missed that {joins} joined")))?;
         self.recall();
         self.must_serve()
     }
@@ -164,7 +165,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The operator makes these the members, and waits until all that run have written it down.
-    fn must_list(&mut self, voters: [usize; 3]) -> Result<(), String> {
+    fn must_list(&mut self, voters: [usize; 3]) -> Result<(), Failure> {
         let line = |member: usize| {
             format!("server.{}={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", member + 1, host(member))
         };
@@ -176,7 +177,7 @@ impl<M: Machine> Cluster<M> {
         self.liveness.reconfigures = true;
         while self.members.iter().any(|it| it.server.is_some() && !it.epochs.lists.as_ref().is_some_and(is_wanted)) {
             if self.now > end {
-                return Err(format!("in the calm {voters:?} do not become the members (invariant 39)"));
+                return Err(broken!([39], "in the calm {voters:?} do not become the members"));
             }
             let client = self.clients.iter().position(|client| client.state == ClientState::Up && !client.closing);
             let is_late = self.now + self.plan.election_us() > end;
@@ -205,12 +206,12 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All members that follow one leader must have its key.
-    pub(super) fn must_share_a_key(&self) -> Result<(), String> {
+    pub(super) fn must_share_a_key(&self) -> Result<(), Failure> {
         let present = self.members.iter().filter(|member| !self.liveness.away.contains(&member.id));
         let keys: BTreeSet<_> = present.map(|member| member.epochs.key).collect();
         let is_shared = keys.len() == 1 && !keys.contains(&None);
         if M::SPEAKS_ZAB && self.plan.reconfigs && !is_shared {
-            return Err("in the calm the members do not share one key (invariant 39)".into());
+            return Err(broken!([39], "in the calm the members do not share one key"));
         }
         Ok(())
     }

@@ -13,9 +13,10 @@ use super::member::{PendingFaults, Server, Stop};
 use super::serving::Serving;
 use super::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::Disk;
+use crate::failure::{Failure, broken};
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn boot(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn boot(&mut self, member: usize) -> Result<(), Failure> {
         if self.members[member].server.is_some() || self.liveness.away.contains(&member) {
             return Ok(());
         }
@@ -25,16 +26,14 @@ impl<M: Machine> Cluster<M> {
         let booted = M::boot(&self.start(member, &this.disk, seed), now);
         let mut booted = match booted {
             Ok(booted) => booted,
-            Err(error) => return self.refused(member, &error),
+            Err(error) => return self.refused(member, &error.what),
         };
         self.show_room(member, &mut booted);
         let zxid = booted.zxid;
         self.note(|| format!("member {member} boots at {zxid:#x}, {}", booted.report));
         let written = self.members[member].epochs.list_version;
         if let Some(version) = booted.machine.list_version().filter(|version| *version < written) {
-            return Err(format!(
-                "member {member} comes back with list {version:#x}, it wrote {written:#x} (invariant 36)"
-            ));
+            return Err(broken!([36], "member {member} comes back with list {version:#x}, it wrote {written:#x}"));
         }
         self.members[member].file_faults.is_damaged = zxid < 0 && M::SPEAKS_ZAB;
         match zxid {
@@ -112,7 +111,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Checks that the state after a boot has all that was on the disk, and nothing that was never written
     /// (invariants 31, 33).
-    fn check_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
+    fn check_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), Failure> {
         let this = &mut self.members[member];
         let floor = this.floor;
         this.read_snapshot_heads();
@@ -134,35 +133,31 @@ impl<M: Machine> Cluster<M> {
         }
         if !M::SPEAKS_ZAB {
             if zxid < this.durable {
-                return Err(format!("member {member} comes back at {zxid}, {} was on its disk", this.durable));
+                return Err(format!("member {member} comes back at {zxid}, {} was on its disk", this.durable).into());
             }
             (this.durable, this.logged) = (zxid, zxid);
             return Ok(());
         }
         if zxid < 0 {
             if !this.lost {
-                return Err(format!(
-                    "member {member} has nothing to show for itself, but its disk is whole (invariant 35)"
-                ));
+                return Err(broken!([35], "member {member} has nothing to show for itself, but its disk is whole"));
             }
             // At the next start the disk is still without a lineage, unless a leader has sent one.
             (this.durable, this.logged, this.floor) = (0, 0, 0);
             return Ok(());
         }
         if !this.lost && !self.ledger.holds(zxid, this.durable) {
-            return Err(format!(
-                "member {member} comes back at {zxid:#x}, {:#x} was on its disk (invariant 33)",
-                this.durable
-            ));
+            return Err(broken!([33], "member {member} comes back at {zxid:#x}, {:#x} was on its disk", this.durable));
         }
         let digest = tree.digest();
         match self.ledger.digest(zxid) {
             None => {
-                return Err(format!("member {member} comes back at {zxid:#x}, which nobody proposed (invariant 20)"));
+                return Err(broken!([20], "member {member} comes back at {zxid:#x}, which nobody proposed"));
             }
             Some(expected) if expected != digest => {
-                return Err(format!(
-                    "member {member} comes back at {zxid:#x} with digest {digest}, due was {expected} (invariants 2, 34)"
+                return Err(broken!(
+                    [2, 34],
+                    "member {member} comes back at {zxid:#x} with digest {digest}, due was {expected}"
                 ));
             }
             Some(_) => {}
@@ -181,7 +176,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Cuts the power of a member. Chance decides which unsynced writes survive. The other members get no notice.
-    pub(super) fn cut_power(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn cut_power(&mut self, member: usize) -> Result<(), Failure> {
         self.stop_member(member, Stop::PowerCut);
         let down = self.rng.between(1_000, 2 * self.plan.fault_interval_us);
         self.schedule_in(down, WorldEvent::Boot { member });

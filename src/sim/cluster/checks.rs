@@ -6,10 +6,11 @@ use ringkeeper_wire::codec::txn::{self, Txn};
 use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
+use crate::failure::{Failure, broken};
 
 impl<M: Machine> Cluster<M> {
     /// The present batch is on the disk.
-    pub(super) fn disk_lands(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn disk_lands(&mut self, member: usize) -> Result<(), Failure> {
         let lies = self.is_sabotaged(Sabotage::LyingDisk);
         let disk = &mut self.members[member].disk;
         if let Some(Zxid(through)) = if lies { disk.land_in_cache() } else { disk.land() } {
@@ -25,7 +26,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A snapshot gets its name, unless a sabotage keeps the lineage that it should replace.
-    pub(super) fn snapshot_done(&mut self, member: usize, zxid: i64) -> Result<(), String> {
+    pub(super) fn snapshot_done(&mut self, member: usize, zxid: i64) -> Result<(), Failure> {
         let replaces = self.members[member].disk.draft_floor() > self.members[member].floor;
         if replaces && self.is_sabotaged(Sabotage::KeepsTruncated) {
             self.note(|| format!("member {member}: the snapshot of {zxid:#x} is not published"));
@@ -39,7 +40,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A snapshot has got its name. If it belongs to another lineage, it replaces the member's own.
-    fn snapshot_named(&mut self, member: usize, zxid: i64, replaces: bool) -> Result<(), String> {
+    fn snapshot_named(&mut self, member: usize, zxid: i64, replaces: bool) -> Result<(), Failure> {
         self.summary.snapshots += 1;
         self.note(|| format!("member {member}: snapshot of {zxid:#x} written"));
         // The floor is higher: from now on this is the member's lineage, and the earlier journal does not count.
@@ -55,16 +56,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Invariant 24, for the data that a power cut at this moment would leave.
-    pub(super) fn check_disk(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_disk(&mut self, member: usize) -> Result<(), Failure> {
         if !self.ledger.has_leaders {
             return Ok(());
         }
         let this = &mut self.members[member];
         let (Some(current), accepted) = (this.epochs.in_force(), this.epochs.accepted) else { return Ok(()) };
         if accepted.is_none_or(|accepted| accepted < current) {
-            return Err(format!(
-                "member {member}: epoch {current:#x} is current, accepted {accepted:?} (invariant 24)"
-            ));
+            return Err(broken!([24], "member {member}: epoch {current:#x} is current, accepted {accepted:?}"));
         }
         let reign = self.ledger.reigns.get(&Epoch(current));
         // A lineage that no quorum has taken over may be lost: later leaders need not have it.
@@ -81,52 +80,51 @@ impl<M: Machine> Cluster<M> {
         // But transactions of an epoch that the member has not accepted are always wrong.
         let ahead = this.durable >> 32;
         if ahead > current && accepted.is_none_or(|accepted| accepted < ahead) {
-            return Err(format!(
-                "member {member}: {:#x} is on the disk, epoch {current:#x} is current, {accepted:?} accepted \
-                 (invariant 24)",
+            return Err(broken!(
+                [24],
+                "member {member}: {:#x} is on the disk, epoch {current:#x} is current, {accepted:?} accepted",
                 this.durable
             ));
         }
         if !has_lineage && this.votes {
-            return Err(format!(
-                "member {member}: epoch {current:#x} is current, but only {:#x} on the disk, not its ledger {:#x} \
-                 (invariant 24)",
-                this.durable, expected
+            return Err(broken!(
+                [24],
+                "member {member}: epoch {current:#x} is current, but only {:#x} on the disk, not its ledger {:#x}",
+                this.durable,
+                expected
             ));
         }
         Ok(())
     }
 
     /// If the disk of a leader hangs, another member must lead after a limited time (invariant 41).
-    pub(super) fn check_stalled_leader(&self, member: usize) -> Result<(), String> {
+    pub(super) fn check_stalled_leader(&self, member: usize) -> Result<(), Failure> {
         let this = &self.members[member];
         let Some(server) = &this.server else { return Ok(()) };
         // The member notices it only at its ticks, and by its own clock.
         let limit_us = u64::from(self.plan.sync_limit) * self.plan.tick_ms as u64 * 1100 + 400_000;
         let waits_us = self.now.saturating_sub(this.writes_since.max(server.replica_stopped_until()));
         if server.machine.leads() && this.logged > this.durable && !this.stale && waits_us > limit_us {
-            return Err(format!(
-                "member {member} leads, and its disk has taken nothing for {waits_us} us (invariant 41)"
-            ));
+            return Err(broken!([41], "member {member} leads, and its disk has taken nothing for {waits_us} us"));
         }
         Ok(())
     }
 
     /// The tree of each member is the one that follows from the lineage (invariants 2, 22, 42).
-    pub(super) fn check_state(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_state(&mut self, member: usize) -> Result<(), Failure> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| M::SPEAKS_ZAB) else { return Ok(()) };
         let Some(applied) = server.machine.applied() else { return Ok(()) };
         let actual = server.machine.tree().digest();
         match self.ledger.digest(applied) {
-            Some(expected) if expected != actual => Err(format!(
-                "member {member}: the digest at {applied:#x} is {actual}, due was {expected} (invariants 2, 22, 42)"
-            )),
+            Some(expected) if expected != actual => {
+                Err(broken!([2, 22, 42], "member {member}: the digest at {applied:#x} is {actual}, due was {expected}"))
+            }
             _ => self.check_ephemeral_owners(member, applied),
         }
     }
 
     /// Every ephemeral has a session (invariants 16, 17). Checked only where the model has the same state.
-    fn check_ephemeral_owners(&self, member: usize, applied: i64) -> Result<(), String> {
+    fn check_ephemeral_owners(&self, member: usize, applied: i64) -> Result<(), Failure> {
         let place = self.ledger.place(applied);
         if place != self.ledger.committed() || !self.summary.steps.is_multiple_of(16) {
             return Ok(());
@@ -139,15 +137,13 @@ impl<M: Machine> Cluster<M> {
             .sessions_with_ephemerals()
             .find(|SessionId(owner)| model.session_at(*owner, place).is_none());
         match orphan {
-            Some(owner) => {
-                Err(format!("member {member}: ephemerals of {owner} at {applied:#x}, which is over (invariant 16)"))
-            }
+            Some(owner) => Err(broken!([16], "member {member}: ephemerals of {owner} at {applied:#x}, which is over")),
             None => Ok(()),
         }
     }
 
     /// A leader proposes a new transaction.
-    pub(super) fn check_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), String> {
+    pub(super) fn check_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), Failure> {
         let entry = txn::decode(body).map_err(|error| error.to_string())?;
         if let Txn::Reconfig { .. } = entry.txn {
             self.note(|| format!("member {leader} proposes a list at {}", entry.header.zxid));

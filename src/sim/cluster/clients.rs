@@ -10,13 +10,14 @@ use super::world::{Cluster, Connection, WorldEvent};
 use crate::client::{ClientState, ReadOutcome};
 use crate::client_checker::{Asked, ClientChecker, ConnPhase};
 use crate::commit::{Moment, Sent};
+use crate::failure::{Failure, broken};
 use crate::net::{Link, pieces};
 use crate::protocol::{Hello, Op};
 use crate::workload;
 
 impl<M: Machine> Cluster<M> {
     /// Lets a client act.
-    pub(super) fn act(&mut self, number: usize) -> Result<(), String> {
+    pub(super) fn act(&mut self, number: usize) -> Result<(), Failure> {
         if self.liveness.stopped {
             return Ok(());
         }
@@ -44,7 +45,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn act_up(&mut self, number: usize, pause: u64) -> Result<u64, String> {
+    fn act_up(&mut self, number: usize, pause: u64) -> Result<u64, Failure> {
         let timeout_us = self.clients[number].timeout_ms as u64 * 1000;
         let connection = self.clients[number].link.and_then(|link| self.connections.get(&link));
         let severed = connection.is_none_or(|connection| connection.link.severed);
@@ -61,7 +62,7 @@ impl<M: Machine> Cluster<M> {
             let is_standalone = self.plan.is_standalone();
             let limit_us = if self.liveness.busy || is_standalone { timeout_us.max(5_000_000) } else { timeout_us };
             if is_standalone && !severed && oldest.max(self.liveness.began.unwrap_or(0)) + limit_us < self.now {
-                return Err(format!("client {number} is never answered: {:?} (invariant 5)", client.asked.front()));
+                return Err(broken!([5], "client {number} is never answered: {:?}", client.asked.front()));
             }
             if severed || oldest + limit_us < self.now {
                 self.liveness.unserved += u64::from(!severed);
@@ -110,7 +111,7 @@ impl<M: Machine> Cluster<M> {
         Ok(pause)
     }
 
-    pub(super) fn connect(&mut self, number: usize) -> Result<(), String> {
+    pub(super) fn connect(&mut self, number: usize) -> Result<(), Failure> {
         let shunned = if number == WRITER { self.liveness.failed } else { 0 };
         let up: Vec<usize> = (0..self.members.len()).filter(|it| self.is_open(*it) && shunned & 1 << it == 0).collect();
         if up.is_empty() {
@@ -138,7 +139,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn send_hello(&mut self, number: usize, member: usize, hello: &Hello) -> Result<(), String> {
+    pub(super) fn send_hello(&mut self, number: usize, member: usize, hello: &Hello) -> Result<(), Failure> {
         let address = self.clients[number].address.clone();
         let link = self.open_connection(Some(number), &address, member, hello.clone())?;
         self.clients[number].link = Some(link);
@@ -156,7 +157,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Sends a handshake with the right password, and nothing behind it.
-    pub(super) fn dial_member(&mut self, number: usize, member: usize, timeout_ms: i32) -> Result<(), String> {
+    pub(super) fn dial_member(&mut self, number: usize, member: usize, timeout_ms: i32) -> Result<(), Failure> {
         let hello = Hello { password: self.clients[number].password, ..self.clients[number].hello(timeout_ms) };
         self.send_hello(number, member, &hello)
     }
@@ -173,7 +174,7 @@ impl<M: Machine> Cluster<M> {
         address: &str,
         member: usize,
         hello: Hello,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, Failure> {
         let shard = self.rng.index(usize::from(self.plan.shard_count));
         // Every turn of a shard goes through all connections, so old ones are removed.
         self.connections.retain(|_, connection| connection.link.at_client || connection.link.at_server);
@@ -248,7 +249,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn at_server(&mut self, id: u64, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn at_server(&mut self, id: u64, bytes: &[u8]) -> Result<(), Failure> {
         let Some(Connection { member, link, partial, touches, tls, .. }) = self.connections.get_mut(&id) else {
             return Ok(());
         };
@@ -287,7 +288,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The server has received a ClientHello, and answers it.
-    fn on_client_hello(&mut self, id: u64) -> Result<(), String> {
+    fn on_client_hello(&mut self, id: u64) -> Result<(), Failure> {
         let Some(Connection { member, link, .. }) = self.connections.get(&id) else { return Ok(()) };
         let (member, shard, conn) = (*member, usize::from(link.checker.shard), link.checker.conn);
         for news in [SecureNews::Greeted, SecureNews::Open { client: None }] {
@@ -296,7 +297,7 @@ impl<M: Machine> Cluster<M> {
         self.flush(id)
     }
 
-    pub(super) fn end_at_server(&mut self, id: u64) -> Result<(), String> {
+    pub(super) fn end_at_server(&mut self, id: u64) -> Result<(), Failure> {
         let Some(connection) = self.connections.get_mut(&id).filter(|connection| connection.link.at_server) else {
             return Ok(());
         };
@@ -305,7 +306,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Lets the shard read the bytes that have arrived, if it wants to and is not stopped.
-    pub(super) fn read_socket(&mut self, id: u64) -> Result<(), String> {
+    pub(super) fn read_socket(&mut self, id: u64) -> Result<(), Failure> {
         let now = self.now;
         let Some(Connection { member, link, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         let member = *member;
@@ -357,7 +358,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn at_client(&mut self, id: u64, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn at_client(&mut self, id: u64, bytes: &[u8]) -> Result<(), Failure> {
         let Some(Connection { link, tls, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         if !link.at_client || link.severed {
             return Ok(());

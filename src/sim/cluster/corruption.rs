@@ -7,6 +7,7 @@ use ringkeeper_wire::base::Zxid;
 use super::machine::Machine;
 use super::world::{Cluster, WorldEvent};
 use crate::disk::Flip;
+use crate::failure::{Failure, broken};
 
 impl<M: Machine> Cluster<M> {
     /// Corrupts bytes while the power is off.
@@ -46,9 +47,9 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The server refuses to start. If there is a reason, its operator repairs the disk and starts it again.
-    pub(super) fn refused(&mut self, member: usize, error: &str) -> Result<(), String> {
+    pub(super) fn refused(&mut self, member: usize, error: &str) -> Result<(), Failure> {
         if self.members[member].corruptions.is_empty() {
-            return Err(format!("member {member}: boot refused without a reason: {error} (invariants 33, 35)"));
+            return Err(broken!([33, 35], "member {member}: boot refused without a reason: {error}"));
         }
         self.summary.refused_boots += 1;
         self.note(|| format!("boot refused: {error}"));
@@ -63,11 +64,11 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks a standalone server after a boot. Everything on its disk is committed, whether a client was told or not.
-    pub(super) fn check_standalone_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), String> {
+    pub(super) fn check_standalone_boot(&mut self, member: usize, zxid: i64, tree: &Tree) -> Result<(), Failure> {
         let expired = self.ledger.on_claim("the server that is back", zxid)?;
         self.ended(expired)?;
         let model = &self.ledger.commits.model;
-        model.describes(tree, zxid).map_err(|why| format!("back at {zxid:#x}: {why} (invariants 2, 34)"))?;
+        model.describes(tree, zxid).map_err(|why| why.context(format!("back at {zxid:#x}")).breaks(&[2, 34]))?;
         if self.members[member].corruptions.is_empty() && self.rng.chance(200) {
             self.boot_from_older(member, zxid)?;
         }
@@ -78,7 +79,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks that the snapshot before the newest, with the longer journal behind it, gives the same state.
-    fn boot_from_older(&self, member: usize, zxid: i64) -> Result<(), String> {
+    fn boot_from_older(&self, member: usize, zxid: i64) -> Result<(), Failure> {
         let this = &self.members[member];
         let snapshots = this.disk.snapshot_zxids();
         let [newest, older, ..] = snapshots[..] else { return Ok(()) };
@@ -88,13 +89,11 @@ impl<M: Machine> Cluster<M> {
         let mut disk = this.disk.clone();
         disk.delete_snapshot(newest);
         let booted = M::boot(&self.start(member, &disk, 1), this.clock.now(self.now))
-            .map_err(|error| format!("an older snapshot that was kept does not boot: {error} (invariant 35)"))?;
+            .map_err(|error| error.context("an older snapshot that was kept does not boot").breaks(&[35]))?;
         if booted.zxid != zxid {
-            return Err(format!("an older snapshot leads to {:#x}, not {zxid:#x} (invariant 35)", booted.zxid));
+            return Err(broken!([35], "an older snapshot leads to {:#x}, not {zxid:#x}", booted.zxid));
         }
         let model = &self.ledger.commits.model;
-        model
-            .describes(booted.machine.tree(), zxid)
-            .map_err(|why| format!("from an older snapshot: {why} (invariant 34)"))
+        model.describes(booted.machine.tree(), zxid).map_err(|why| why.context("from an older snapshot").breaks(&[34]))
     }
 }

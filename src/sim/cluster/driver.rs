@@ -15,9 +15,10 @@ use super::machine::{Machine, MemberMedia};
 use super::member::Member;
 use super::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::{Preparing, records};
+use crate::failure::{Failure, broken};
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn dispatch_to_member(&mut self, member: usize, life: u32, news: MemberEvent) -> Result<(), String> {
+    pub(super) fn dispatch_to_member(&mut self, member: usize, life: u32, news: MemberEvent) -> Result<(), Failure> {
         let this = &self.members[member];
         let Some(server) = this.server.as_ref().filter(|_| this.life == life) else { return Ok(()) };
         let stopped = match &news {
@@ -77,7 +78,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The disk has completed a request of the replica, or has failed.
-    fn on_disk_news(&mut self, member: usize, mut news: DiskNews) -> Result<(), String> {
+    fn on_disk_news(&mut self, member: usize, mut news: DiskNews) -> Result<(), Failure> {
         let (must_stop, may_stop) = (matches!(news, DiskNews::Failed(_)), matches!(news, DiskNews::SnapshotFailed(..)));
         let this = &mut self.members[member];
         // If the failed snapshot was to replace the member's lineage, the member cannot go on.
@@ -98,7 +99,7 @@ impl<M: Machine> Cluster<M> {
         self.replica_turn(member, |machine, now, out| machine.on_disk(news, now, out))?;
         let this = &mut self.members[member];
         if must_stop && this.server.is_some() && !this.is_cut() {
-            return Err(format!("member {member}: the disk failed and the replica goes on"));
+            return Err(format!("member {member}: the disk failed and the replica goes on").into());
         }
         if may_stop {
             this.faults.must_halt = this.is_cut();
@@ -110,11 +111,11 @@ impl<M: Machine> Cluster<M> {
         self.options.sabotage == Some(how)
     }
 
-    fn epoch_written(&mut self, member: usize, file: EpochFile, epoch: i64) -> Result<(), String> {
+    fn epoch_written(&mut self, member: usize, file: EpochFile, epoch: i64) -> Result<(), Failure> {
         self.peer_turn(member, PeerNews::EpochWritten { file, epoch })
     }
 
-    pub(super) fn peer_turn(&mut self, member: usize, news: PeerNews<'_>) -> Result<(), String> {
+    pub(super) fn peer_turn(&mut self, member: usize, news: PeerNews<'_>) -> Result<(), Failure> {
         if self.handle_unidentified(member, news) {
             return Ok(());
         }
@@ -128,7 +129,7 @@ impl<M: Machine> Cluster<M> {
         &mut self,
         member: usize,
         call: impl FnOnce(&mut M, Now, &mut replica::Effects),
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         if self.members[member].is_cut() {
             return Ok(());
         }
@@ -145,17 +146,17 @@ impl<M: Machine> Cluster<M> {
         self.check_state(member)
     }
 
-    pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), String> {
+    pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), Failure> {
         self.keep_past(member, &out.disk);
         for effect in out.disk {
-            self.disk_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
+            self.disk_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
             if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
         self.take_room_order(member);
         for effect in out.peer {
-            self.peer_effect(member, effect).map_err(|why| format!("member {member}: {why}"))?;
+            self.peer_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
             if !self.members[member].count_effect() {
                 return Ok(());
             }
@@ -175,7 +176,7 @@ impl<M: Machine> Cluster<M> {
         }
         if let Some(halt) = out.halt {
             if !self.members[member].faults.must_halt {
-                return Err(format!("member {member} stops without a reason: {}", halt.0));
+                return Err(format!("member {member} stops without a reason: {}", halt.0).into());
             }
             self.members[member].faults.effects_until_cut = Some(0);
         }
@@ -194,7 +195,7 @@ impl<M: Machine> Cluster<M> {
             .for_each(|order| self.schedule_for_member(member, latency, MemberEvent::Rereads(Box::new(order))));
     }
 
-    fn read_for_reload(&mut self, member: usize, order: &ReloadOrder) -> Result<(), String> {
+    fn read_for_reload(&mut self, member: usize, order: &ReloadOrder) -> Result<(), Failure> {
         self.note(|| format!("member {member}: has read its disk again"));
         let Member { disk, epochs, .. } = &self.members[member];
         let reloaded = order.read(&MemberMedia { disk, epochs });
@@ -204,7 +205,7 @@ impl<M: Machine> Cluster<M> {
         })
     }
 
-    fn peer_effect(&mut self, member: usize, effect: PeerEffect) -> Result<(), String> {
+    fn peer_effect(&mut self, member: usize, effect: PeerEffect) -> Result<(), Failure> {
         match effect {
             PeerEffect::Dial { link, to, timeout_ms } => self.dial(member, link, &to, timeout_ms)?,
             PeerEffect::Send { link, bytes } => self.send_peer(member, link, &bytes)?,
@@ -242,7 +243,7 @@ impl<M: Machine> Cluster<M> {
         faults.stalled_until.saturating_sub(self.now) + faults.slow_us + spell_us
     }
 
-    fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), String> {
+    fn disk_effect(&mut self, member: usize, effect: DiskEffect) -> Result<(), Failure> {
         let latency = self.disk_latency(member);
         if self.finds_no_room(member, &effect, latency) {
             return Ok(());
@@ -275,7 +276,7 @@ impl<M: Machine> Cluster<M> {
             DiskEffect::SnapshotClose { zxid } => {
                 let durable = self.members[member].durable;
                 if self.plan.is_standalone() && zxid.0 > durable {
-                    return Err(format!("a snapshot of {zxid} gets its name, {durable:#x} is on disk (invariant 33)"));
+                    return Err(broken!([33], "a snapshot of {zxid} gets its name, {durable:#x} is on disk"));
                 }
                 self.members[member].disk.snapshot_close(zxid)?;
                 self.schedule_snapshot_news(member, latency, done);
@@ -316,7 +317,7 @@ impl<M: Machine> Cluster<M> {
         self.schedule_disk_news(member, latency, failed.or(done));
     }
 
-    fn write_batch(&mut self, member: usize, batch: Batch, latency: u64) -> Result<(), String> {
+    fn write_batch(&mut self, member: usize, batch: Batch, latency: u64) -> Result<(), Failure> {
         let id = batch.id;
         self.note(|| {
             format!(
@@ -326,7 +327,7 @@ impl<M: Machine> Cluster<M> {
         });
         let bodies = records(&batch.bytes)?;
         if bodies.len() != batch.record_count as usize {
-            return Err(format!("a batch of {} records claims {}", bodies.len(), batch.record_count));
+            return Err(format!("a batch of {} records claims {}", bodies.len(), batch.record_count).into());
         }
         for body in bodies {
             self.on_record(member, &self.show_moves(body))?;
@@ -358,13 +359,13 @@ impl<M: Machine> Cluster<M> {
 
     /// The replica writes a record to its journal. It must be known, or be a new one of this leader (invariants 20, 21,
     /// 27).
-    fn on_record(&mut self, member: usize, body: &[u8]) -> Result<(), String> {
+    fn on_record(&mut self, member: usize, body: &[u8]) -> Result<(), Failure> {
         if !M::SPEAKS_ZAB {
             return Ok(());
         }
         let zxid = txn::decode(body).map_err(|error| error.to_string())?.header.zxid.0;
         if self.plan.is_standalone() && zxid >> 32 != 0 {
-            return Err(format!("{zxid:#x} is proposed, but a lone server has no epochs"));
+            return Err(format!("{zxid:#x} is proposed, but a lone server has no epochs").into());
         }
         let last = self.members[member].logged;
         if self.ledger.on_proposal(member, last, zxid, body)? {
@@ -398,7 +399,7 @@ impl<M: Machine> Cluster<M> {
         self.ledger.reigns.values().next_back().is_some_and(|reign| reign.member != member)
     }
 
-    fn mail_at_replica(&mut self, member: usize, shard: usize) -> Result<(), String> {
+    fn mail_at_replica(&mut self, member: usize, shard: usize) -> Result<(), Failure> {
         // Takes one message or all that are due, because turns differ in this.
         let all = self.rng.chance(500);
         let Some(server) = &mut self.members[member].server else { return Ok(()) };
@@ -461,7 +462,7 @@ impl<M: Machine> Cluster<M> {
         self.schedule_for_member(member, latency, MemberEvent::StretchSteps(link));
     }
 
-    fn stretch_steps(&mut self, member: usize, link: LinkId) -> Result<(), String> {
+    fn stretch_steps(&mut self, member: usize, link: LinkId) -> Result<(), Failure> {
         let Member { disk, epochs, stretches, .. } = &mut self.members[member];
         let Some(stretch) = stretches.get_mut(&link) else { return Ok(()) };
         let news = stretch.step(&MemberMedia { disk, epochs });

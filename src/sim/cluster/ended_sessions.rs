@@ -6,6 +6,7 @@ use ringkeeper_wire::base::{AuthIds, Id, SessionId, Zxid};
 use super::Sabotage;
 use super::machine::Machine;
 use super::world::{Cluster, WorldEvent};
+use crate::failure::{Failure, broken};
 
 /// The end that the operator waits for.
 pub struct AwaitedEnd {
@@ -21,7 +22,7 @@ impl<M: Machine> Cluster<M> {
         self.options.sabotage.map_or(is_drawn, |it| it == Sabotage::EndsBeforeCommit) && self.ledger.has_leaders
     }
 
-    pub(super) fn end_a_session(&mut self) -> Result<(), String> {
+    pub(super) fn end_a_session(&mut self) -> Result<(), Failure> {
         if self.liveness.is_on() {
             return Ok(());
         }
@@ -35,7 +36,7 @@ impl<M: Machine> Cluster<M> {
         self.end_session_of(client, member)
     }
 
-    pub(super) fn end_session_of(&mut self, client: usize, member: usize) -> Result<(), String> {
+    pub(super) fn end_session_of(&mut self, client: usize, member: usize) -> Result<(), Failure> {
         let (session, mut ending) = (SessionId(self.clients[client].session), None);
         let is_first_try = self.ledger.commits.operator_ends.insert(session.0);
         self.replica_turn(member, |machine, now, out| {
@@ -54,7 +55,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// What the operator is told is true.
-    pub(super) fn check_session_end(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_session_end(&mut self, member: usize) -> Result<(), Failure> {
         let is_hasty = self.is_sabotaged(Sabotage::EndsBeforeCommit);
         let this = &mut self.members[member];
         let awaited = self.awaited_end.as_mut().filter(|it| it.at == (member, this.life) && !this.is_cut());
@@ -69,9 +70,7 @@ impl<M: Machine> Cluster<M> {
         let expired = self.ledger.on_claim(&format!("member {member}, to the operator,"), committed.0)?;
         self.ended(expired)?;
         match self.ledger.commits.model.session(session.0) {
-            Some(_) => {
-                Err(format!("member {member} says that session {session} has ended, but it lives (invariant 59)"))
-            }
+            Some(_) => Err(broken!([59], "member {member} says that session {session} has ended, but it lives")),
             None => Ok(()),
         }
     }

@@ -7,6 +7,7 @@ use ringkeeper_machines::replica::{EpochFile, Lists, PeerNews, ProgressNote};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::card::Key;
 
+use crate::failure::{Failure, broken};
 use crate::rng::Rng;
 
 /// The epochs are the numbers in the files, as in `replica::Epochs`: -1 stands for a file that is empty.
@@ -56,7 +57,7 @@ impl EpochFiles {
     }
 
     /// Completes the oldest write. Neither epoch ever goes back (invariant 23).
-    pub fn land(&mut self) -> Result<Option<PeerNews<'static>>, String> {
+    pub fn land(&mut self) -> Result<Option<PeerNews<'static>>, Failure> {
         let (file, epoch) = match self.under_way.pop_front() {
             Some(Write::Epoch(file, epoch)) => (file, epoch),
             Some(Write::Lists(version, lists)) => {
@@ -68,9 +69,7 @@ impl EpochFiles {
         let before = self.get(file);
         self.put(file, epoch);
         match before {
-            Some(before) if before > epoch => {
-                Err(format!("{file:?} goes back from {before} to {epoch} (invariant 23)"))
-            }
+            Some(before) if before > epoch => Err(broken!([23], "{file:?} goes back from {before} to {epoch}")),
             _ => Ok(Some(PeerNews::EpochWritten { file, epoch })),
         }
     }

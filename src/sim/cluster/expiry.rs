@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::marks::mark;
 
 use super::member::DRIFT_PER_MILLE;
+use crate::failure::{Failure, broken};
 
 /// The last touches of a session, in microseconds.
 #[derive(Clone, Debug, Default)]
@@ -111,7 +112,7 @@ impl ExpiryChecker {
     }
 
     /// Checks a session that expires: the leader, which leads since `since`, proposes its end.
-    pub fn check_expiry(&self, session: i64, leader: usize, since: u64, now: u64) -> Result<(), String> {
+    pub fn check_expiry(&self, session: i64, leader: usize, since: u64, now: u64) -> Result<(), Failure> {
         let Some(touch) = self.sessions.get(&session) else { return Ok(()) };
         let by_leader = touch.by_leader.get(&leader).copied().unwrap_or(0);
         // As in ZooKeeper, a new leader uses the timeout of the transaction until it receives a touch.
@@ -143,9 +144,10 @@ impl ExpiryChecker {
         let by_server = touch.by_server.filter(|(_, at)| passed_on(*at)).map_or(0, |(_, at)| at);
         let least = since.max(by_leader).max(by_server);
         if now < least + timeout_us {
-            return Err(format!(
+            return Err(broken!(
+                [19],
                 "session {session:#x} is ended by leader {leader} after {} of {} ms of silence: {touch:?}, it leads \
-                 for {} ms (invariant 19)",
+                 for {} ms",
                 (now - least) / 1000,
                 timeout_ms,
                 (now - since.min(now)) / 1000

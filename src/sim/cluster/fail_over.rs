@@ -11,6 +11,7 @@ use super::member::Stop;
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
 use crate::client_checker::{Asked, ConnPhase, REPORT_US};
+use crate::failure::{Failure, broken};
 use crate::protocol::Op;
 use crate::workload;
 
@@ -32,7 +33,7 @@ impl<M: Machine> Cluster<M> {
     /// Not checked in runs with hostile peers. While a member gathers its quorum, a hostile peer with a voter's id may
     /// make it accept an epoch far ahead, and then it follows no leader before the next election. Only authentication
     /// between members prevents this.
-    pub(super) fn must_fail_over(&mut self) -> Result<(), String> {
+    pub(super) fn must_fail_over(&mut self) -> Result<(), Failure> {
         if !self.ledger.has_leaders || self.plan.hostile_peers || self.members.iter().any(|member| member.lost) {
             return Ok(());
         }
@@ -42,7 +43,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A whole run of elections.
-    pub(super) fn must_survive_elections(&mut self) -> Result<(), String> {
+    pub(super) fn must_survive_elections(&mut self) -> Result<(), Failure> {
         for deaths in 1..=DEATHS.end {
             self.must_follow(Epoch::ZERO, self.plan.election_us())?;
             self.await_service()?;
@@ -61,11 +62,11 @@ impl<M: Machine> Cluster<M> {
                 return self.must_agree();
             }
         }
-        Err(format!("no connection has survived any of {} elections (invariant 57)", DEATHS.end))
+        Err(broken!([57], "no connection has survived any of {} elections", DEATHS.end))
     }
 
     /// Gives each a connection whose handshake overlaps with no other. Every second one reads linearizably.
-    fn settle_steady_clients(&mut self) -> Result<(), String> {
+    fn settle_steady_clients(&mut self) -> Result<(), Failure> {
         let steady = Vec::from_iter((0..self.clients.len()).filter(|number| self.plan.is_steady(*number)));
         for _ in 0..2 {
             for &number in &steady {
@@ -86,13 +87,13 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn lose_leader(&mut self, stop: Stop) -> Result<(), String> {
+    pub(super) fn lose_leader(&mut self, stop: Stop) -> Result<(), Failure> {
         // Members hold their clients once the leader has given them a lease.
         self.run_until(self.now + 200_000)?;
         self.lose_leader_now(stop)
     }
 
-    pub(super) fn lose_leader_now(&mut self, stop: Stop) -> Result<(), String> {
+    pub(super) fn lose_leader_now(&mut self, stop: Stop) -> Result<(), Failure> {
         let Some((epoch, reign)) = self.ledger.reigns.iter().next_back().map(|(epoch, reign)| (*epoch, *reign)) else {
             return Ok(());
         };
@@ -108,7 +109,7 @@ impl<M: Machine> Cluster<M> {
         let down = self.rng.between(1_000, 250_000);
         self.schedule_in(down, WorldEvent::Boot { member: reign.member });
         self.must_follow(epoch, self.plan.fail_over_us())
-            .map_err(|why| format!("the leader was away for a moment: {why} (invariant 39)"))?;
+            .map_err(|why| why.context("the leader was away for a moment").breaks(&[39]))?;
         let quick_us = if self.plan.only_elections { STEADY_US } else { QUICK_US };
         let is_quick = self.now < killed_at + quick_us;
         self.run_until(self.now + 100_000)?;
@@ -135,7 +136,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Each client of a surviving member sends writes, syncs and reads, and the leader gets as far as it does. Returns
     /// those connections with their members, if their sessions are long enough to wait for an election.
-    pub(super) fn put_requests_in_flight(&mut self, dying: Option<usize>) -> Result<Vec<(u64, usize)>, String> {
+    pub(super) fn put_requests_in_flight(&mut self, dying: Option<usize>) -> Result<Vec<(u64, usize)>, Failure> {
         let mut links = Vec::new();
         for number in 0..self.clients.len() {
             let client = &self.clients[number];
@@ -184,17 +185,22 @@ impl<M: Machine> Cluster<M> {
         self.members.iter().map(|member| Some(member.server.as_ref()?.serving.reset_count)).collect()
     }
 
-    fn must_have_kept(&mut self, links: &[(u64, usize)], resets: &[Option<u64>], killed_at: u64) -> Result<(), String> {
+    fn must_have_kept(
+        &mut self,
+        links: &[(u64, usize)],
+        resets: &[Option<u64>],
+        killed_at: u64,
+    ) -> Result<(), Failure> {
         let now = self.reset_counts();
         for &(id, member) in links {
             if now[member] != resets[member] {
                 continue; // Its lineage was cut, or replaced.
             }
             if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing) {
-                return Err(format!("member {member} has not kept link {id} through the election (invariant 57)"));
+                return Err(broken!([57], "member {member} has not kept link {id} through the election"));
             }
             if let Some(asked) = self.unanswered(id, killed_at) {
-                return Err(format!("link {id} at member {member} still waits for {asked:?} (invariant 57)"));
+                return Err(broken!([57], "link {id} at member {member} still waits for {asked:?}"));
             }
             self.summary.kept_connections += 1;
         }
@@ -202,20 +208,20 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// No stretch of these short runs is so long that a learner should lose its clients to a snapshot.
-    pub(super) fn check_refused_stretch(&self, master: usize, link: LinkId, why: &str) -> Result<(), String> {
+    pub(super) fn check_refused_stretch(&self, master: usize, link: LinkId, why: &str) -> Result<(), Failure> {
         let Some((wire, end)) = self.network.find(master, link) else { return Ok(()) };
         let learner = self.network.wires[&wire].ends[1 - end].member;
         let mut links = self.connections.values().filter(|it| it.member == learner).map(|it| &it.link);
         let holds = links.any(|link| link.at_server && !link.closing && link.checker.phase == ConnPhase::Live);
         if self.plan.only_elections && holds && why.contains("take more than") {
-            return Err(format!("member {learner} holds clients, and gets a snapshot because {why} (invariant 57)"));
+            return Err(broken!([57], "member {learner} holds clients, and gets a snapshot because {why}"));
         }
         Ok(())
     }
 
     /// A follower is cut off from the leader with a client's write. The client moves on and writes elsewhere, and the
     /// follower does not learn that it has gone. Returns the paths that are blocked.
-    fn leave_a_write_behind(&mut self, leader: usize) -> Result<Vec<(usize, usize)>, String> {
+    fn leave_a_write_behind(&mut self, leader: usize) -> Result<Vec<(usize, usize)>, Failure> {
         let at_follower = |number: &usize| {
             let client = &self.clients[*number];
             let connection = client.link.and_then(|id| self.connections.get(&id));

@@ -7,10 +7,11 @@ use super::machine::Machine;
 use super::quorum::QuorumRule;
 use super::standalone_expiry::Paused;
 use super::world::{Cluster, WorldEvent};
+use crate::failure::Failure;
 use crate::protocol::Op;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn chaos(&mut self) -> Result<(), String> {
+    pub(super) fn chaos(&mut self) -> Result<(), Failure> {
         if self.liveness.is_on() {
             return Ok(());
         }

@@ -14,6 +14,7 @@ use super::epochs::EpochFiles;
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::disk::{Disk, FileFault};
+use crate::failure::{Failure, broken};
 use crate::rng::Rng;
 
 /// By so many epochs the other ensemble is ahead.
@@ -80,7 +81,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Takes the replica's note and identity after a turn. `is_due`: their thread gets to write them now.
-    pub(super) fn store_note_and_identity(&mut self, member: usize, is_due: bool) -> Result<(), String> {
+    pub(super) fn store_note_and_identity(&mut self, member: usize, is_due: bool) -> Result<(), Failure> {
         let this = &mut self.members[member];
         let Some(server) = &this.server else { return Ok(()) };
         let (note, identity) = server.machine.note_and_identity();
@@ -94,7 +95,7 @@ impl<M: Machine> Cluster<M> {
         this.epochs.identity = identity.or(this.epochs.identity);
         match identity.and_then(Identity::agreed).filter(|_| !this.file_faults.is_foreign) {
             Some(id) if *self.ledger.identity.get_or_insert(id) != id => {
-                Err(format!("member {member} agrees to a second identity, {id} (invariant 51)"))
+                Err(broken!([51], "member {member} agrees to a second identity, {id}"))
             }
             _ => Ok(()),
         }
@@ -169,7 +170,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks the epochs of a start that has trusted its disk after a file fault. The caller checks the lineage.
-    pub(super) fn check_trusted_epochs(&mut self, member: usize, epochs: (i64, i64)) -> Result<(), String> {
+    pub(super) fn check_trusted_epochs(&mut self, member: usize, epochs: (i64, i64)) -> Result<(), Failure> {
         let this = &mut self.members[member];
         let Some((accepted, current)) = this.file_faults.unseen.take() else { return Ok(()) };
         this.lost = false;
@@ -177,9 +178,7 @@ impl<M: Machine> Cluster<M> {
         this.epochs.accepted.get_or_insert(epochs.0);
         match (epochs.0 < accepted, epochs.1 < current) {
             (false, false) => Ok(()),
-            _ => Err(format!(
-                "member {member} votes with the epochs {epochs:?}, it had {accepted}, {current} (invariant 35)"
-            )),
+            _ => Err(broken!([35], "member {member} votes with the epochs {epochs:?}, it had {accepted}, {current}")),
         }
     }
 
@@ -214,7 +213,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A disk that is damaged, or another ensemble's, stays as it is until a leader has given it a lineage.
-    pub(super) fn check_disk_is_kept(&self, member: usize, effect: &DiskEffect) -> Result<(), String> {
+    pub(super) fn check_disk_is_kept(&self, member: usize, effect: &DiskEffect) -> Result<(), Failure> {
         let this = &self.members[member];
         let destroys = match effect {
             DiskEffect::DeleteSegment(_) | DiskEffect::DeleteSnapshot(_) => this.file_faults.is_damaged,
@@ -226,14 +225,14 @@ impl<M: Machine> Cluster<M> {
             _ => false,
         };
         if destroys {
-            Err(format!("{:.80} on a disk that must be kept (invariants 35, 51)", format!("{effect:?}")))
+            Err(broken!([35, 51], "{:.80} on a disk that must be kept", format!("{effect:?}")))
         } else {
             Ok(())
         }
     }
 
     /// Where all voters run, all members come to one identity.
-    pub(super) fn must_share_an_identity(&mut self) -> Result<(), String> {
+    pub(super) fn must_share_an_identity(&mut self) -> Result<(), Failure> {
         let is_due =
             M::SPEAKS_ZAB && self.ledger.has_leaders && self.liveness.away.is_empty() && !self.plan.hostile_peers;
         let end = self.now + self.plan.election_us();
@@ -243,7 +242,7 @@ impl<M: Machine> Cluster<M> {
                 break;
             }
             if self.now > end {
-                return Err(format!("in the calm the identities are {identities:?} (invariant 51)"));
+                return Err(broken!([51], "in the calm the identities are {identities:?}"));
             }
             self.run_until(self.now + 50_000)?;
         }

@@ -16,6 +16,7 @@ use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 
 use super::machine::{Booted, Machine, Start};
 use super::peers::{ELECTION_PORT, host};
+use crate::failure::Failure;
 
 pub struct Flood {
     member: usize,
@@ -43,7 +44,7 @@ struct Stream {
 impl Machine for Flood {
     const SPEAKS_ZAB: bool = false;
 
-    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Flood>, String> {
+    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Flood>, Failure> {
         let ensemble = start.settings.base.ensemble.as_ref().expect("it is not alone");
         let member = ensemble.me.0 as usize - 1;
         let mut recovery = Recovery::new(Zxid::ZERO, 1 + member as u64);

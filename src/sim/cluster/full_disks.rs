@@ -10,6 +10,7 @@ use ringkeeper_state::journal::DiskEffect;
 use super::Sabotage;
 use super::machine::{Booted, Machine};
 use super::world::{Cluster, MemberEvent};
+use crate::failure::Failure;
 
 /// A disk that is not small, in bytes.
 const LARGE: u64 = 1 << 40;
@@ -70,7 +71,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn measure_room(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn measure_room(&mut self, member: usize) -> Result<(), Failure> {
         self.tell_of_room(member, RoomNews::Measured(self.measured_room(member)))
     }
 
@@ -104,12 +105,12 @@ impl<M: Machine> Cluster<M> {
         self.lacks(member, 1)
     }
 
-    pub(super) fn try_epoch_again(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn try_epoch_again(&mut self, member: usize) -> Result<(), Failure> {
         self.schedule_for_member(member, RETRY_US, MemberEvent::EpochLands);
         self.tell_of_room(member, RoomNews::NoneForEpoch)
     }
 
-    pub(super) fn tell_of_room(&mut self, member: usize, news: RoomNews) -> Result<(), String> {
+    pub(super) fn tell_of_room(&mut self, member: usize, news: RoomNews) -> Result<(), Failure> {
         if let RoomNews::NoneForSnapshot(_) = news {
             self.members[member].disk.snapshot_abort();
         }
@@ -134,7 +135,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Deletes the other programs' files. Service must return on the small disks; only then they are enlarged, because
     /// a member that waits for room would break the stricter checks of the liveness phase.
-    pub(super) fn must_find_room(&mut self) -> Result<(), String> {
+    pub(super) fn must_find_room(&mut self) -> Result<(), Failure> {
         if self.plan.disk_bytes.is_none() && !self.plan.filled_disks {
             return Ok(());
         }

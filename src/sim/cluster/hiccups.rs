@@ -6,6 +6,7 @@ use ringkeeper_wire::base::Epoch;
 use super::machine::Machine;
 use super::member::Stop;
 use super::world::{Cluster, WorldEvent};
+use crate::failure::{Failure, broken};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Hiccup {
@@ -79,14 +80,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Draws a hiccup that the leases of steady clients and syncLimit outlast.
-    pub(super) fn must_ride_out_any(&mut self) -> Result<(), String> {
+    pub(super) fn must_ride_out_any(&mut self) -> Result<(), Failure> {
         let (hiccup, members) = (*self.rng.pick(&HICCUPS[..3]), self.draw_victims());
         let lasts_us = self.rng.between(100_000, self.plan.tick_ms as u64 * 1000);
         self.must_ride_out(hiccup, &members, lasts_us)
     }
 
     /// No connection may end, and each request in flight must be answered.
-    pub(super) fn must_ride_out(&mut self, hiccup: Hiccup, members: &[usize], lasts_us: u64) -> Result<(), String> {
+    pub(super) fn must_ride_out(&mut self, hiccup: Hiccup, members: &[usize], lasts_us: u64) -> Result<(), Failure> {
         self.run_until(self.now + 200_000)?;
         let (links, began) = (self.put_requests_in_flight(None)?, self.now);
         let snapshots = Vec::from_iter(self.members.iter().map(|member| member.snapshots_received));
@@ -109,8 +110,9 @@ impl<M: Machine> Cluster<M> {
             if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing)
                 || self.unanswered(id, began).is_some()
             {
-                return Err(format!(
-                    "link {id} at member {member} has not outlived a {hiccup:?} of {members:?} for {lasts_us} us (invariant 62)"
+                return Err(broken!(
+                    [62],
+                    "link {id} at member {member} has not outlived a {hiccup:?} of {members:?} for {lasts_us} us"
                 ));
             }
         }
@@ -118,7 +120,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner flaps.
-    pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), String> {
+    pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), Failure> {
         let away = self.liveness.away.iter().fold(self.without_lineage(), |all, member| all | 1 << member);
         let Some(member) = self.pick_learner().filter(|it| self.can_spare(*it, away) && !self.plan.hostile_peers)
         else {
@@ -130,15 +132,16 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All clients are dead. Their sessions must end so long after that, or after the last election.
-    pub(super) fn must_expire_in_time(&mut self, hiccup: Hiccup, member: usize, within_us: u64) -> Result<(), String> {
+    pub(super) fn must_expire_in_time(&mut self, hiccup: Hiccup, member: usize, within_us: u64) -> Result<(), Failure> {
         let died = self.now;
         for step in 0.. {
             let Some((session, _)) = self.ledger.commits.model.sessions_at(i64::MAX).next() else { break };
             let silent_us =
                 self.now - self.ledger.reigns.values().next_back().map_or(died, |reign| reign.since.max(died));
             if silent_us > within_us || self.now > died + 3 * within_us {
-                return Err(format!(
-                    "with one {hiccup:?} of member {member} after the other, session {session:#x} outlives its client by {silent_us} us (invariant 63)"
+                return Err(broken!(
+                    [63],
+                    "with one {hiccup:?} of member {member} after the other, session {session:#x} outlives its client by {silent_us} us"
                 ));
             }
             if step % 15 == 0 {

@@ -2,6 +2,7 @@
 
 use super::machine::Machine;
 use super::world::{Cluster, WorldEvent};
+use crate::failure::Failure;
 use crate::protocol::{Hello, framed};
 use crate::rng::Rng;
 
@@ -14,7 +15,7 @@ const NOBODY: Hello = Hello { last_zxid_seen: 0, timeout_ms: 1000, session: 0, p
 
 impl<M: Machine> Cluster<M> {
     /// Opens a connection to a member that no client library would make.
-    pub(super) fn connect_hostile_client(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn connect_hostile_client(&mut self, member: usize) -> Result<(), Failure> {
         if !self.is_open(member) {
             return Ok(());
         }
@@ -34,12 +35,12 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks that every `ruok` whose connection is still open has been answered.
-    pub(super) fn must_answer_ruok(&self) -> Result<(), String> {
+    pub(super) fn must_answer_ruok(&self) -> Result<(), Failure> {
         for (id, connection) in &self.connections {
             let link = &connection.link;
             let is_open = link.at_client && link.at_server && !link.severed;
             if is_open && link.word == Some("ruok") && link.collected != b"imok" {
-                return Err(format!("link {id}: ruok was answered {:?}", link.collected));
+                return Err(format!("link {id}: ruok was answered {:?}", link.collected).into());
             }
         }
         Ok(())

@@ -18,6 +18,7 @@ use ringkeeper_wire::codec::vote::{Notification, PeerState, Preamble, PreambleVe
 use super::machine::Machine;
 use super::packets::{self, PacketReader};
 use super::world::{Cluster, WorldEvent};
+use crate::failure::Failure;
 
 /// A server that is in no member's list.
 const NOBODY: ServerId = ServerId(77);
@@ -48,7 +49,7 @@ struct HostileLink {
 }
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn hostile_acts(&mut self) -> Result<(), String> {
+    pub(super) fn hostile_acts(&mut self) -> Result<(), Failure> {
         let next = self.hostile_rng.between(1_000, 120_000);
         self.schedule_in(next, WorldEvent::HostilePeer);
         let member = self.hostile_rng.index(self.members.len());
@@ -77,7 +78,7 @@ impl<M: Machine> Cluster<M> {
         *self.hostile_rng.pick(&[PeerPort::Election, PeerPort::Quorum, PeerPort::Quorum, PeerPort::Observers])
     }
 
-    fn hostile_connects_silently(&mut self, member: usize) -> Result<(), String> {
+    fn hostile_connects_silently(&mut self, member: usize) -> Result<(), Failure> {
         let port = self.hostile_port();
         self.hostile_connects(member, port, Vec::new(), Pose::NonVoter)
     }
@@ -89,7 +90,7 @@ impl<M: Machine> Cluster<M> {
         port: PeerPort,
         mut bytes: Vec<u8>,
         pose: Pose,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         if port == PeerPort::Observers && !self.plan.observer_masters || !self.is_responsive(member) {
             return Ok(());
         }
@@ -114,7 +115,7 @@ impl<M: Machine> Cluster<M> {
         self.members[member].server.as_ref().is_some_and(|server| server.replica_stopped_until() <= self.now)
     }
 
-    pub(super) fn hostile_sends(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn hostile_sends(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), Failure> {
         if bytes.is_empty() || !self.hostile_peer.links.contains_key(&(member, link)) || !self.is_responsive(member) {
             return Ok(());
         }
@@ -122,7 +123,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Sends one more byte of a message that it has begun.
-    fn hostile_sends_more(&mut self, member: usize) -> Result<(), String> {
+    fn hostile_sends_more(&mut self, member: usize) -> Result<(), Failure> {
         let begun =
             self.hostile_peer.links.iter_mut().find(|((of, _), hostile)| *of == member && !hostile.rest.is_empty());
         let Some(((_, link), hostile)) = begun else { return Ok(()) };
@@ -130,7 +131,7 @@ impl<M: Machine> Cluster<M> {
         self.hostile_sends(member, link, &[byte])
     }
 
-    fn hostile_closes(&mut self, member: usize) -> Result<(), String> {
+    fn hostile_closes(&mut self, member: usize) -> Result<(), Failure> {
         let links: Vec<LinkId> =
             self.hostile_peer.links.keys().filter(|(of, _)| *of == member).map(|(_, it)| *it).collect();
         if links.is_empty() || !self.is_responsive(member) {
@@ -204,7 +205,7 @@ impl<M: Machine> Cluster<M> {
 
     /// A peer on a member's machine asks the leader for a history in that member's name, and then is silent.
     #[cfg(test)]
-    pub(super) fn impersonate(&mut self, leader: usize, member: usize, promised: i64) -> Result<(), String> {
+    pub(super) fn impersonate(&mut self, leader: usize, member: usize, promised: i64) -> Result<(), Failure> {
         let (link, port) = (self.network.take_call(), PeerPort::Quorum);
         let info =
             LearnerInfo { server: ServerId(member as i64 + 1), protocol_version: PROTOCOL_VERSION, config_version: 0 };

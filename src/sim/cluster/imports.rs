@@ -8,10 +8,11 @@ use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::disk::{Disk, Media};
+use crate::failure::Failure;
 
 impl<M: Machine> Cluster<M> {
     /// Kills this member, and sometimes all, and converts their disks.
-    pub(super) fn import_disks(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn import_disks(&mut self, member: usize) -> Result<(), Failure> {
         if self.has_foreign_disk() {
             return Ok(());
         }
@@ -23,7 +24,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn import_disk(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn import_disk(&mut self, member: usize) -> Result<(), Failure> {
         let settings = self.plan.replica_settings(member);
         let (rules, me) = (tree_rules(&settings), settings.ensemble.as_ref().ok_or("only members are imported")?.me);
         let this = &mut self.members[member];
@@ -58,7 +59,7 @@ impl<M: Machine> Cluster<M> {
 }
 
 /// Writes a state as a command does it, while no server runs.
-pub(super) fn write_snapshot(disk: &mut Disk, head: &SnapshotHead, mut state: State) -> Result<(), String> {
+pub(super) fn write_snapshot(disk: &mut Disk, head: &SnapshotHead, mut state: State) -> Result<(), Failure> {
     let mut writer = SnapshotWriter::begin(head, state.sessions.into_iter(), state.tree.acls());
     state.tree.snapshot_begin();
     while state.tree.snapshot_next(1024, &mut |node| writer.node(node)) {}

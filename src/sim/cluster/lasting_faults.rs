@@ -9,6 +9,7 @@ use super::machine::Machine;
 use super::member::Stop;
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
+use crate::failure::{Failure, broken};
 use crate::protocol::Op;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,7 +52,7 @@ const WRITE_EVERY_US: u64 = 100_000;
 const NOTICE_US: u64 = 1_500_000;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn must_survive_lasting_faults(&mut self) -> Result<(), String> {
+    pub(super) fn must_survive_lasting_faults(&mut self) -> Result<(), Failure> {
         (self.liveness.stopped, self.liveness.idle, self.liveness.severed) = (false, true, None);
         (0..self.clients.len()).for_each(|client| self.schedule_in(0, WorldEvent::Act { client }));
         self.run_until(self.now + 300_000)?;
@@ -66,7 +67,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The healthy voters must commit without a long gap.
-    pub(super) fn must_go_on_without(&mut self, failed: &[(usize, LastingFault)]) -> Result<(), String> {
+    pub(super) fn must_go_on_without(&mut self, failed: &[(usize, LastingFault)]) -> Result<(), Failure> {
         let ticks = u64::from(self.plan.sync_limit + 5);
         let end = self.now + ticks * self.plan.tick_ms as u64 * 1000 + 2 * self.plan.fail_over_us();
         let within_us = self.plan.fail_over_us() + NOTICE_US * (failed.len() as u64).saturating_sub(1);
@@ -78,8 +79,9 @@ impl<M: Machine> Cluster<M> {
             if behind.is_empty() {
                 (due, since) = (self.ledger.committed(), self.now);
             } else if self.now - since > within_us + self.longest_reload_us(since) {
-                return Err(format!(
-                    "with {failed:?} nothing is committed at the members {behind:?} for {} ms (invariant 40)",
+                return Err(broken!(
+                    [40],
+                    "with {failed:?} nothing is committed at the members {behind:?} for {} ms",
                     (self.now - since) / 1000
                 ));
             }
@@ -92,7 +94,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Begins a hand-over, a reconfiguration or an election, for the fault to interrupt. Returns a member that takes
     /// part.
-    fn begin_transition(&mut self) -> Result<Option<usize>, String> {
+    fn begin_transition(&mut self) -> Result<Option<usize>, Failure> {
         let Some(leader) = self.ledger.reigns.values().next_back().map(|reign| reign.member) else { return Ok(None) };
         let mut involved = None;
         match self.rng.below(5) {
@@ -174,7 +176,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn write_at_the_healthy(&mut self) -> Result<(), String> {
+    fn write_at_the_healthy(&mut self) -> Result<(), Failure> {
         if self.homes[WRITER].is_some_and(|member| self.liveness.failed & 1 << member != 0) {
             self.leave(WRITER);
         }
@@ -196,7 +198,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks that no leader says that this member, whose disk hangs, is in step.
-    fn check_not_in_step(&mut self, member: usize, lags_since: &mut Option<u64>) -> Result<(), String> {
+    fn check_not_in_step(&mut self, member: usize, lags_since: &mut Option<u64>) -> Result<(), Failure> {
         let this = &self.members[member];
         if !this.votes || self.ledger.holds(this.durable, self.ledger.committed()) {
             return Ok(());
@@ -206,7 +208,7 @@ impl<M: Machine> Cluster<M> {
         {
             let now = leader.clock.now(self.now);
             if leader.server.as_mut().is_some_and(|it| it.machine.counts_on(ServerId(member as i64 + 1), now)) {
-                return Err(format!("member {member} is in step {lag_us} us after its last write (invariant 53)"));
+                return Err(broken!([53], "member {member} is in step {lag_us} us after its last write"));
             }
         }
         Ok(())

@@ -7,6 +7,7 @@ use super::machine::Machine;
 use super::world::{Cluster, Connection};
 use crate::client_checker::ClientChecker;
 use crate::commit::Expired;
+use crate::failure::{Failure, broken};
 
 /// When the expiry of each session was committed, in microseconds.
 #[derive(Default)]
@@ -14,10 +15,11 @@ pub struct Expiries(BTreeMap<i64, u64>);
 
 impl Expiries {
     /// Checks that a connection's latest answer is not to a request from after its session's expiry.
-    pub fn check_answer(&self, checker: &ClientChecker, belief: &Belief) -> Result<(), String> {
+    pub fn check_answer(&self, checker: &ClientChecker, belief: &Belief) -> Result<(), Failure> {
         match self.0.get(&checker.session).filter(|ended| **ended < belief.answered) {
-            Some(ended) => Err(format!(
-                "session {:#x} is answered what it asked {} ms after its end (invariant 49)",
+            Some(ended) => Err(broken!(
+                [49],
+                "session {:#x} is answered what it asked {} ms after its end",
                 checker.session,
                 (belief.answered - ended) / 1000
             )),
@@ -52,7 +54,7 @@ impl Belief {
 
 impl<M: Machine> Cluster<M> {
     /// The expiry of these sessions is committed. None of their clients may still consider itself connected.
-    pub(super) fn ended(&mut self, expired: Vec<Expired>) -> Result<(), String> {
+    pub(super) fn ended(&mut self, expired: Vec<Expired>) -> Result<(), Failure> {
         for Expired { session, opened_ms } in expired {
             self.expiry.forget(session);
             if !self.ledger.has_leaders {
@@ -72,9 +74,10 @@ impl<M: Machine> Cluster<M> {
                 link.checker.session == session && is_used && !is_told && belief.holds(timeout_ms, self.now)
             };
             if let Some((id, Connection { member, belief, link, .. })) = self.connections.iter().find(believes) {
-                return Err(format!(
+                return Err(broken!(
+                    [49],
                     "session {session:#x} of {} ms has expired, but its client is connected to member {member} by link {id}: \
-                     {belief:?} (invariant 49)",
+                     {belief:?}",
                     link.checker.timeout_ms
                 ));
             }

@@ -15,6 +15,7 @@ use ringkeeper_wire::codec::txn;
 
 use super::quorum::QuorumRule;
 use crate::commit::{Commits, Expired};
+use crate::failure::{Failure, broken};
 use crate::model::{FRESH_DIGEST, follows};
 
 /// The transaction that a leader has proposed with a zxid.
@@ -166,37 +167,39 @@ impl Ledger {
     }
 
     /// `member` logs or proposes a transaction that follows `last`. Returns whether it is new (invariants 20, 21, 27).
-    pub fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, String> {
+    pub fn on_proposal(&mut self, member: usize, last: i64, zxid: i64, body: &[u8]) -> Result<bool, Failure> {
         if let Some(known) = self.proposals.get(&zxid) {
             if *known.body != *body {
-                return Err(format!("{zxid:#x} at member {member} is not what was proposed under it (invariant 20)"));
+                return Err(broken!([20], "{zxid:#x} at member {member} is not what was proposed under it"));
             }
             let due = self.before(zxid);
             return match self.place(last) == due {
                 true => Ok(false),
-                false => Err(format!(
-                    "member {member} puts {zxid:#x} behind {last:#x}, it was proposed behind {due:#x} (invariant 27)"
+                false => Err(broken!(
+                    [27],
+                    "member {member} puts {zxid:#x} behind {last:#x}, it was proposed behind {due:#x}"
                 )),
             };
         }
         let epoch = epoch_of(zxid);
         let last = self.place(last);
         if !follows(last, zxid) {
-            return Err(format!("{zxid:#x} is proposed behind {last:#x} (invariant 21)"));
+            return Err(broken!([21], "{zxid:#x} is proposed behind {last:#x}"));
         }
         if self.has_leaders && self.reigns.get(&epoch).is_none_or(|reign| reign.member != member) {
-            return Err(format!(
-                "member {member} has {zxid:#x}, which the leader {:?} of its epoch never proposed (invariants 20, 21)",
+            return Err(broken!(
+                [20, 21],
+                "member {member} has {zxid:#x}, which the leader {:?} of its epoch never proposed",
                 self.reigns.get(&epoch)
             ));
         }
         let first_of_reign = self.reigns.get(&epoch).filter(|_| zxid as u32 == 1);
         if let Some(reign) = first_of_reign.filter(|reign| reign.initial != last) {
-            return Err(format!("{zxid:#x} is proposed behind {last:#x}, but {reign:?} (invariant 27)"));
+            return Err(broken!([27], "{zxid:#x} is proposed behind {last:#x}, but {reign:?}"));
         }
         let entry = txn::decode(body).map_err(|error| format!("{zxid:#x} cannot be read: {error}"))?;
         if entry.header.zxid.0 != zxid {
-            return Err(format!("{zxid:#x} carries the header of {} (invariant 20)", entry.header.zxid));
+            return Err(broken!([20], "{zxid:#x} carries the header of {}", entry.header.zxid));
         }
         let digest = match entry.digest {
             Some(digest) => digest.tree,
@@ -213,11 +216,11 @@ impl Ledger {
     }
 
     /// A leader gives `zxid` to a backup of the state at `backup`.
-    pub fn on_restore(&mut self, member: usize, zxid: i64, backup: i64, digest: i64) -> Result<(), String> {
+    pub fn on_restore(&mut self, member: usize, zxid: i64, backup: i64, digest: i64) -> Result<(), Failure> {
         let reign = self.reigns.get(&epoch_of(zxid)).filter(|reign| reign.member == member);
         let last = self.place(zxid - 1);
         if reign.is_none() || self.knows(zxid) || !self.knows(last) {
-            return Err(format!("member {member} may not give {zxid:#x} to a backup (invariants 20, 54)"));
+            return Err(broken!([20, 54], "member {member} may not give {zxid:#x} to a backup"));
         }
         if zxid as u32 == 1 {
             self.roots.insert(epoch_of(zxid), last);
@@ -244,24 +247,27 @@ impl Ledger {
     }
 
     /// The leader of `epoch` sends its first NEWLEADER (invariants 23, 26).
-    pub fn on_new_leader(&mut self, epoch: Epoch, reign: Reign) -> Result<(), String> {
+    pub fn on_new_leader(&mut self, epoch: Epoch, reign: Reign) -> Result<(), Failure> {
         if let Some(known) = self.reigns.get(&epoch) {
             return match (known.member, known.life) == (reign.member, reign.life) {
                 true => Ok(()),
-                false => Err(format!("two leaders of epoch {:#x}: {known:?} and {reign:?} (invariant 23)", epoch.0)),
+                false => Err(broken!([23], "two leaders of epoch {:#x}: {known:?} and {reign:?}", epoch.0)),
             };
         }
         if epoch_of(reign.initial) >= epoch {
-            return Err(format!("a leader of epoch {:#x} begins with {:#x} (invariant 23)", epoch.0, reign.initial));
+            return Err(broken!([23], "a leader of epoch {:#x} begins with {:#x}", epoch.0, reign.initial));
         }
         // A leader may be late, because the others have gone on without it. It cannot know what later epochs have
         // committed.
         let committed = self.reigns.range(epoch..).map(|(_, later)| later.committed).fold(self.committed, i64::min);
         if !self.holds(reign.initial, committed) {
-            return Err(format!(
+            return Err(broken!(
+                [26],
                 "member {} leads epoch {:#x} with a lineage that ends at {:#x} and lacks {committed:#x}, which is \
-                 committed (invariant 26)",
-                reign.member, epoch.0, reign.initial
+                 committed",
+                reign.member,
+                epoch.0,
+                reign.initial
             ));
         }
         self.reigns.insert(epoch, Reign { committed, ..reign });
@@ -269,20 +275,20 @@ impl Ledger {
     }
 
     /// `member` accepts `epoch`, and counts for its leader (invariant 23).
-    pub fn on_promise(&mut self, epoch: Epoch, member: usize) -> Result<(), String> {
+    pub fn on_promise(&mut self, epoch: Epoch, member: usize) -> Result<(), Failure> {
         match self.promises.insert((epoch, member)) {
             true => Ok(()),
-            false => Err(format!("member {member} is counted twice for epoch {:#x} (invariant 23)", epoch.0)),
+            false => Err(broken!([23], "member {member} is counted twice for epoch {:#x}", epoch.0)),
         }
     }
 
     /// The leader of `epoch` begins to serve. A quorum must have taken over its lineage (invariant 23).
-    pub fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, String> {
+    pub fn on_established(&mut self, epoch: Epoch) -> Result<Vec<Expired>, Failure> {
         let Some(reign) = self.reigns.get(&epoch).copied() else {
-            return Err(format!("epoch {:#x} is established without a NEWLEADER (invariant 28)", epoch.0));
+            return Err(broken!([28], "epoch {:#x} is established without a NEWLEADER", epoch.0));
         };
         if !self.is_quorum(reign.initial, reign.supporters) {
-            return Err(format!("{reign:?} of epoch {:#x} is established without a quorum (invariant 23)", epoch.0));
+            return Err(broken!([23], "{reign:?} of epoch {:#x} is established without a quorum", epoch.0));
         }
         self.reigns.insert(epoch, Reign { established: true, ..reign });
         let (initial, who) = (reign.initial, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
@@ -291,23 +297,25 @@ impl Ledger {
 
     /// A member treats everything up to `zxid` as committed. Returns the expired sessions whose end is committed with
     /// this.
-    pub fn on_claim(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, String> {
+    pub fn on_claim(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
         let zxid = self.place(zxid);
         if !self.knows(zxid) {
-            return Err(format!("{who} calls {zxid:#x} committed, which nobody proposed (invariant 20)"));
+            return Err(broken!([20], "{who} calls {zxid:#x} committed, which nobody proposed"));
         }
         if zxid <= self.committed {
             return match self.holds(self.committed, zxid) {
                 true => Ok(Vec::new()),
-                false => Err(format!(
-                    "{who} calls {zxid:#x} committed, which the history up to {:#x} lacks (invariants 29, 30)",
+                false => Err(broken!(
+                    [29, 30],
+                    "{who} calls {zxid:#x} committed, which the history up to {:#x} lacks",
                     self.committed
                 )),
             };
         }
         if !self.holds(zxid, self.committed) {
-            return Err(format!(
-                "{who} calls {zxid:#x} committed, whose history lacks {:#x}, committed before (invariants 26, 30, 32)",
+            return Err(broken!(
+                [26, 30, 32],
+                "{who} calls {zxid:#x} committed, whose history lacks {:#x}, committed before",
                 self.committed
             ));
         }
@@ -324,12 +332,13 @@ impl Ledger {
         Ok(expired)
     }
 
-    fn commit(&mut self, who: &str, zxid: i64) -> Result<Option<Expired>, String> {
+    fn commit(&mut self, who: &str, zxid: i64) -> Result<Option<Expired>, Failure> {
         let proposal = self.proposals.get(&zxid).ok_or_else(|| format!("{zxid:#x} is missing"))?;
         let holders = proposal.durable_on;
         if !self.is_quorum(zxid, holders) {
-            return Err(format!(
-                "{who} calls {zxid:#x} committed, but only the disks of {holders:#b} ever held it (invariant 33)"
+            return Err(broken!(
+                [33],
+                "{who} calls {zxid:#x} committed, but only the disks of {holders:#b} ever held it"
             ));
         }
         let body = Rc::clone(&proposal.body);
@@ -382,11 +391,11 @@ mod tests {
     #[test]
     fn what_no_quorum_holds_is_not_committed() {
         let mut ledger = three();
-        assert!(ledger.on_claim("test", E1 + 1).is_err_and(|why| why.contains("invariant 33")));
+        assert!(ledger.on_claim("test", E1 + 1).is_err_and(|why| why.is_of(&[33])));
         ledger.on_durable(1, E1 + 2);
         assert!(ledger.on_claim("test", E1 + 2).is_ok_and(|expired| expired.is_empty()));
         assert_eq!(ledger.committed(), E1 + 2);
-        assert!(ledger.on_claim("test", E1 + 9).is_err_and(|why| why.contains("nobody proposed")));
+        assert!(ledger.on_claim("test", E1 + 9).is_err_and(|why| why.what.contains("nobody proposed")));
     }
 
     #[test]
@@ -394,8 +403,8 @@ mod tests {
         let mut ledger = three();
         ledger.on_durable(1, E1 + 2);
         ledger.on_claim("test", E1 + 2).unwrap();
-        assert!(ledger.on_new_leader(Epoch(1), reign(1, 0)).is_err_and(|why| why.contains("invariant 23")));
-        assert!(ledger.on_new_leader(Epoch(2), reign(1, E1 + 1)).is_err_and(|why| why.contains("invariant 26")));
+        assert!(ledger.on_new_leader(Epoch(1), reign(1, 0)).is_err_and(|why| why.is_of(&[23])));
+        assert!(ledger.on_new_leader(Epoch(2), reign(1, E1 + 1)).is_err_and(|why| why.is_of(&[26])));
         ledger.on_new_leader(Epoch(2), reign(1, E1 + 2)).unwrap();
         assert_eq!(ledger.on_proposal(1, E2, E2 + 1, &body(E2 + 1, 9)), Ok(true));
         assert!(ledger.holds(E2 + 1, E1 + 2) && !ledger.holds(E2 + 1, E1 + 3) && ledger.holds(E2, E1 + 2));
@@ -403,18 +412,20 @@ mod tests {
         (0..3).for_each(|member| ledger.on_durable(member, E2 + 1));
         ledger.on_claim("test", E2 + 1).unwrap();
         ledger.on_durable(2, E1 + 3);
-        assert!(ledger.on_claim("old leader", E1 + 3).is_err_and(|why| why.contains("invariants 29, 30")));
+        assert!(ledger.on_claim("old leader", E1 + 3).is_err_and(|why| why.is_of(&[29, 30])));
     }
 
     #[test]
     fn a_zxid_has_one_content_and_one_place() {
         let mut ledger = three();
         assert_eq!(ledger.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 1)), Ok(false));
-        assert!(ledger.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.contains("invariant 20")));
-        assert!(ledger.on_proposal(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.contains("invariant 27")));
-        assert!(ledger.on_proposal(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.contains("invariant 21")));
+        assert!(ledger.on_proposal(2, E1, E1 + 1, &body(E1 + 1, 7)).is_err_and(|why| why.is_of(&[20])));
+        assert!(ledger.on_proposal(2, E1, E1 + 2, &body(E1 + 2, 2)).is_err_and(|why| why.is_of(&[27])));
+        assert!(ledger.on_proposal(0, E1 + 3, E1 + 5, &body(E1 + 5, 5)).is_err_and(|why| why.is_of(&[21])));
         assert!(
-            ledger.on_proposal(1, E1 + 3, E1 + 4, &body(E1 + 4, 5)).is_err_and(|why| why.contains("never proposed"))
+            ledger
+                .on_proposal(1, E1 + 3, E1 + 4, &body(E1 + 4, 5))
+                .is_err_and(|why| why.what.contains("never proposed"))
         );
     }
 }

@@ -8,6 +8,7 @@ use ringkeeper_wire::base::Epoch;
 use super::ledger::{Ledger, Reign, epoch_of};
 use super::packets::*;
 use crate::commit::Expired;
+use crate::failure::{Failure, broken};
 
 /// The state of a member, as its disk shows it, and the transactions that it has written.
 #[derive(Clone, Copy, Debug, Default)]
@@ -102,13 +103,14 @@ impl PeerLinkChecker {
         leader: &Standing,
         now: u64,
         ledger: &mut Ledger,
-    ) -> Result<LeaderOutput, String> {
+    ) -> Result<LeaderOutput, Failure> {
         self.from_leader.push(bytes);
         let mut news = LeaderOutput::default();
         while let Some(packet) = self.from_leader.next() {
             let before = ledger.proposal_count();
             let ends = self.check_leader_packet(&packet, leader, now, ledger);
-            let shown = |why| format!("packet {} of {:#x} from a leader: {why}", packet.kind, packet.zxid);
+            let shown =
+                |why: Failure| why.context(format!("packet {} of {:#x} from a leader", packet.kind, packet.zxid));
             news.expired.extend(ends.map_err(shown)?);
             news.commits |= matches!(packet.kind, COMMIT | INFORM);
             news.sends_snapshot |= packet.kind == SNAP;
@@ -126,7 +128,7 @@ impl PeerLinkChecker {
         leader: &Standing,
         now: u64,
         ledger: &mut Ledger,
-    ) -> Result<Vec<Expired>, String> {
+    ) -> Result<Vec<Expired>, Failure> {
         let zxid = packet.zxid;
         // A leader syncs an observer with proposals, too, and then sends it what is committed.
         let proposes = self.phase >= SyncPhase::Syncing && (!self.observer || self.phase == SyncPhase::Syncing);
@@ -138,7 +140,7 @@ impl PeerLinkChecker {
             DIFF | TRUNC | SNAP if self.phase == SyncPhase::Promised => {
                 // LEADERINFO only asks for a promise. From here on the leader counts on its own.
                 if leader.accepted.is_none_or(|accepted| accepted < self.epoch) {
-                    return Err(format!("its own disk has accepted {:?} (invariants 23, 33)", leader.accepted));
+                    return Err(broken!([23, 33], "its own disk has accepted {:?}", leader.accepted));
                 }
                 self.phase = SyncPhase::Syncing;
                 if packet.kind != DIFF {
@@ -151,11 +153,11 @@ impl PeerLinkChecker {
                 self.pending.push_back(zxid);
             }
             COMMIT | INFORM if leader.accepted.is_some_and(|accepted| accepted > self.epoch) => {
-                return Err(format!("its disk has promised epoch {:?} (invariant 37)", leader.accepted));
+                return Err(broken!([37], "its disk has promised epoch {:?}", leader.accepted));
             }
             COMMIT if proposes => {
                 if self.pending.pop_front() != Some(zxid) {
-                    return Err("it is not the oldest that was proposed here (invariant 28)".into());
+                    return Err(broken!([28], "it is not the oldest that was proposed here"));
                 }
                 return self.on_commit(zxid, leader, ledger);
             }
@@ -176,20 +178,17 @@ impl PeerLinkChecker {
             REVALIDATE | SYNC | PREPARE | HOMES | super::packets::NOTES if self.phase == SyncPhase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {
-                return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
+                return Err(broken!([28], "it comes in phase {:?}", self.phase));
             }
-            other => return Err(format!("{other} is nothing a leader says (invariant 28)")),
+            other => return Err(broken!([28], "{other} is nothing a leader says")),
         }
         Ok(Vec::new())
     }
 
     /// NEWLEADER: the learner has the initial lineage of the epoch, which its leader's own disk vouches for.
-    fn on_new_leader(&mut self, zxid: i64, leader: &Standing, now: u64, ledger: &mut Ledger) -> Result<(), String> {
+    fn on_new_leader(&mut self, zxid: i64, leader: &Standing, now: u64, ledger: &mut Ledger) -> Result<(), Failure> {
         if zxid != self.epoch.begin().0 || leader.current != Some(self.epoch) {
-            return Err(format!(
-                "the epoch is {:#x}, its own disk has {:?} (invariant 24)",
-                self.epoch.0, leader.current
-            ));
+            return Err(broken!([24], "the epoch is {:#x}, its own disk has {:?}", self.epoch.0, leader.current));
         }
         let reign = Reign {
             member: leader.member,
@@ -203,17 +202,14 @@ impl PeerLinkChecker {
         ledger.on_new_leader(self.epoch, reign)?;
         let due = ledger.reigns.get(&self.epoch).map_or(0, |reign| reign.initial);
         if !ledger.holds(self.tail, due) {
-            return Err(format!(
-                "it follows {:#x}, the initial history ends at {due:#x} (invariants 27, 28)",
-                self.tail
-            ));
+            return Err(broken!([27, 28], "it follows {:#x}, the initial history ends at {due:#x}", self.tail));
         }
         self.phase = SyncPhase::Offered;
         Ok(())
     }
 
     /// A commit within the synchronisation by a leader that is not established yet is no promise to anybody.
-    fn on_commit(&mut self, zxid: i64, leader: &Standing, ledger: &mut Ledger) -> Result<Vec<Expired>, String> {
+    fn on_commit(&mut self, zxid: i64, leader: &Standing, ledger: &mut Ledger) -> Result<Vec<Expired>, Failure> {
         if ledger.reigns.get(&self.epoch).is_some_and(|reign| reign.established) {
             return ledger.on_claim(&format!("the leader, member {},", leader.member), zxid);
         }
@@ -221,30 +217,35 @@ impl PeerLinkChecker {
     }
 
     /// The learner sends bytes.
-    pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
+    pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, ledger: &mut Ledger) -> Result<(), Failure> {
         self.from_learner.push(bytes);
         while let Some(packet) = self.from_learner.next() {
             self.check_learner_packet(&packet, learner, ledger).map_err(|why| {
-                format!("packet {} of {:#x} from learner {learner:?}: {why}", packet.kind, packet.zxid)
+                why.context(format!("packet {} of {:#x} from learner {learner:?}", packet.kind, packet.zxid))
             })?;
         }
         Ok(())
     }
 
-    fn check_learner_packet(&mut self, packet: &Packet, learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
+    fn check_learner_packet(
+        &mut self,
+        packet: &Packet,
+        learner: &Standing,
+        ledger: &mut Ledger,
+    ) -> Result<(), Failure> {
         let zxid = packet.zxid;
         match packet.kind {
             FOLLOWER_INFO | OBSERVER_INFO if self.phase == SyncPhase::Fresh => {
                 self.phase = SyncPhase::Greeted;
                 self.observer = packet.kind == OBSERVER_INFO;
                 if self.observer == learner.votes {
-                    return Err("that is not its role (invariant 43)".into());
+                    return Err(broken!([43], "that is not its role"));
                 }
             }
             ACK_EPOCH if self.phase == SyncPhase::Told => {
                 self.phase = SyncPhase::Promised;
                 if learner.accepted.is_none_or(|accepted| accepted < self.epoch) {
-                    return Err(format!("epoch {:#x} is not on its disk (invariants 23, 33)", self.epoch.0));
+                    return Err(broken!([23, 33], "epoch {:#x} is not on its disk", self.epoch.0));
                 }
                 let epoch = packet.body().first_chunk().map(|word| i32::from_be_bytes(*word));
                 if !learner.logs {
@@ -254,20 +255,20 @@ impl PeerLinkChecker {
                     self.tail = zxid.max(0);
                     return match ledger.knows(ledger.place(self.tail)) {
                         true => Ok(()),
-                        false => Err("nobody proposed it (invariant 43)".into()),
+                        false => Err(broken!([43], "nobody proposed it")),
                     };
                 }
                 if zxid >= 0 && ledger.place(zxid) != ledger.place(learner.durable) {
-                    return Err("that is not what is on its disk (invariant 31)".into());
+                    return Err(broken!([31], "that is not what is on its disk"));
                 }
                 // A member without a lineage names no zxid, and does not count.
                 if zxid >= 0 && epoch != Some(-1) {
                     let claimed = epoch.map(|epoch| Epoch(epoch.into()));
                     if claimed != learner.current && claimed != learner.current_file {
-                        return Err(format!("it claims epoch {epoch:?} (invariant 24)"));
+                        return Err(broken!([24], "it claims epoch {epoch:?}"));
                     }
                     if claimed.is_none_or(|current| current < epoch_of(zxid)) {
-                        return Err("no epoch of its own vouches for that history (invariant 24)".into());
+                        return Err(broken!([24], "no epoch of its own vouches for that history"));
                     }
                     if learner.votes {
                         ledger.on_promise(self.epoch, learner.member)?;
@@ -281,43 +282,43 @@ impl PeerLinkChecker {
             ACK if zxid as u32 == 0 && self.phase == SyncPhase::Live => {}
             ACK if self.phase >= SyncPhase::Taken => {
                 if self.observer {
-                    return Err("an observer acknowledges (invariant 43)".into());
+                    return Err(broken!([43], "an observer acknowledges"));
                 }
                 if !ledger.knows(zxid) || !ledger.holds(learner.durable, zxid) {
-                    return Err("it is not on its disk (invariant 33)".into());
+                    return Err(broken!([33], "it is not on its disk"));
                 }
                 if zxid <= self.last_ack {
-                    return Err(format!("it comes after {:#x} (invariant 28)", self.last_ack));
+                    return Err(broken!([28], "it comes after {:#x}", self.last_ack));
                 }
                 self.last_ack = zxid;
             }
             PING | REQUEST | REVALIDATE | PREPARE | super::packets::ASK_FOR_NOTES if self.phase >= SyncPhase::Taken => {
             }
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
-                return Err(format!("it comes in phase {:?} (invariant 28)", self.phase));
+                return Err(broken!([28], "it comes in phase {:?}", self.phase));
             }
-            other => return Err(format!("{other} is nothing a learner says (invariant 28)")),
+            other => return Err(broken!([28], "{other} is nothing a learner says")),
         }
         Ok(())
     }
 
     /// The learner has taken over the lineage. The lineage and then the epoch must be on its disk.
-    fn on_new_leader_ack(&mut self, zxid: i64, learner: &Standing, ledger: &mut Ledger) -> Result<(), String> {
+    fn on_new_leader_ack(&mut self, zxid: i64, learner: &Standing, ledger: &mut Ledger) -> Result<(), Failure> {
         self.phase = SyncPhase::Taken;
         if zxid != self.epoch.begin().0 {
-            return Err(format!("the epoch is {:#x} (invariant 28)", self.epoch.0));
+            return Err(broken!([28], "the epoch is {:#x}", self.epoch.0));
         }
         let Some(reign) = ledger.reigns.get(&self.epoch).copied() else {
-            return Err("nobody leads that epoch (invariant 28)".into());
+            return Err(broken!([28], "nobody leads that epoch"));
         };
         if !learner.logs {
             return Ok(());
         }
         if learner.current != Some(self.epoch) {
-            return Err("the epoch is not on its disk (invariant 33)".into());
+            return Err(broken!([33], "the epoch is not on its disk"));
         }
         if !ledger.holds(learner.durable, reign.initial) {
-            return Err(format!("history up to {:#x} is not on its disk (invariants 27, 33)", reign.initial));
+            return Err(broken!([27, 33], "history up to {:#x} is not on its disk", reign.initial));
         }
         if let Some(reign) = ledger.reigns.get_mut(&self.epoch) {
             reign.supporters |= 1 << learner.member;
@@ -385,7 +386,7 @@ mod tests {
         checker.on_leader(&packet(UP_TO_DATE, -1, None), &leader, 0, &mut ledger).unwrap();
         checker.on_leader(&packet(PROPOSAL, E1 + 1, Some(&txn(E1 + 1))), &leader, 0, &mut ledger).unwrap();
         let early = checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, 0, 1), &mut ledger);
-        assert!(early.is_err_and(|why| why.contains("invariant 33")));
+        assert!(early.is_err_and(|why| why.is_of(&[33])));
         (0..2).for_each(|member| ledger.on_durable(member, E1 + 1));
         checker.on_learner(&packet(ACK, E1 + 1, None), &standing(1, E1 + 1, 1), &mut ledger).unwrap();
         checker.on_leader(&packet(COMMIT, E1 + 1, None), &leader, 0, &mut ledger).unwrap();
@@ -403,7 +404,7 @@ mod tests {
             checker.on_leader(&bytes, &leader, 0, &mut ledger).unwrap();
         }
         let swapped = checker.on_leader(&packet(COMMIT, E1 + 2, None), &leader, 0, &mut ledger);
-        assert!(swapped.is_err_and(|why| why.contains("invariant 28")));
+        assert!(swapped.is_err_and(|why| why.is_of(&[28])));
     }
 
     #[test]
@@ -415,7 +416,7 @@ mod tests {
         checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut ledger).unwrap();
         let forgetful = Standing { accepted: Some(Epoch::ZERO), ..learner };
         let told = checker.on_learner(&packet(ACK_EPOCH, 0, Some(&[0; 4])), &forgetful, &mut ledger);
-        assert!(told.is_err_and(|why| why.contains("invariants 23, 33")));
+        assert!(told.is_err_and(|why| why.is_of(&[23, 33])));
         let mut checker = PeerLinkChecker::new();
         checker.on_learner(&packet(FOLLOWER_INFO, 0, None), &learner, &mut ledger).unwrap();
         checker.on_leader(&packet(LEADER_INFO, E1, None), &leader, 0, &mut ledger).unwrap();
@@ -423,7 +424,7 @@ mod tests {
         checker.on_leader(&packet(DIFF, 0, None), &leader, 0, &mut ledger).unwrap();
         checker.on_leader(&packet(NEW_LEADER, E1, None), &leader, 0, &mut ledger).unwrap();
         let early = checker.on_learner(&packet(ACK, E1, None), &learner, &mut ledger);
-        assert!(early.is_err_and(|why| why.contains("invariant 33")));
+        assert!(early.is_err_and(|why| why.is_of(&[33])));
     }
 
     #[test]
@@ -431,6 +432,6 @@ mod tests {
         let mut ledger = Ledger::new(Commits::new(), 0b11111);
         let mut checker = taken(&mut ledger);
         let told = checker.on_leader(&packet(UP_TO_DATE, -1, None), &standing(0, 0, 1), 0, &mut ledger);
-        assert!(told.is_err_and(|why| why.contains("without a quorum")));
+        assert!(told.is_err_and(|why| why.what.contains("without a quorum")));
     }
 }

@@ -12,6 +12,7 @@ use super::network::Wire;
 use super::targeted_faults::{FaultKind, TargetedFault};
 use super::world::{Cluster, WorldEvent};
 use crate::client::ClientState;
+use crate::failure::{Failure, broken};
 use crate::protocol::Op;
 
 /// The time of a write on a disk that is always busy, in microseconds.
@@ -56,7 +57,7 @@ impl Liveness {
 }
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn heal_and_check(&mut self) -> Result<(), String> {
+    pub(super) fn heal_and_check(&mut self) -> Result<(), Failure> {
         self.liveness.began = Some(self.now);
         self.await_pauses()?;
         for member in 0..self.members.len() {
@@ -113,14 +114,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Waits until all pauses have ended, because a paused member's timers do not run. No new pause begins.
-    fn await_pauses(&mut self) -> Result<(), String> {
+    fn await_pauses(&mut self) -> Result<(), Failure> {
         let servers = self.members.iter().filter_map(|member| member.server.as_ref());
         let awake = servers.flat_map(|server| server.stopped_until.iter().copied()).max();
         self.run_until(awake.unwrap_or(0).max(self.now))
     }
 
     /// The last writes may have been those of an epoch that the faults had ended already.
-    pub(super) fn await_service(&mut self) -> Result<(), String> {
+    pub(super) fn await_service(&mut self) -> Result<(), Failure> {
         let end = self.now + self.plan.election_us();
         while self.ledger.has_leaders && self.now < end && !self.present().into_iter().all(|member| self.serves(member))
         {
@@ -161,7 +162,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Every client must get a write done that it has sent after the healing.
-    pub(super) fn must_serve(&mut self) -> Result<(), String> {
+    pub(super) fn must_serve(&mut self) -> Result<(), Failure> {
         let healed = self.now;
         let floor = self.ledger.commits.ledger.len();
         let before = self.ledger.committed();
@@ -183,9 +184,10 @@ impl<M: Machine> Cluster<M> {
                 return Ok(());
             }
         }
-        Err(format!(
+        Err(broken!(
+            [39],
             "after {} ms of calm the writes of clients {:?} are not done; the last leader is {:?}, members {:?} are \
-             present (invariant 39)",
+             present",
             (self.now - healed) / 1000,
             done.iter().enumerate().filter(|(_, done)| !**done).map(|(client, _)| client).collect::<Vec<_>>(),
             self.ledger.reigns.iter().next_back(),
@@ -199,7 +201,7 @@ impl<M: Machine> Cluster<M> {
     /// Not checked in runs with very short epochs in which observers learn from followers. At such a load an epoch
     /// lasts for 50 to 300 ms. Its end closes the links of all learners, and a leader waits only until its own learners
     /// are synchronized.
-    fn must_rejoin_under_load(&mut self) -> Result<(), String> {
+    fn must_rejoin_under_load(&mut self) -> Result<(), Failure> {
         if self.plan.epoch_txns_max != u32::MAX && self.plan.has_observer_masters() {
             return Ok(());
         }
@@ -222,7 +224,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The member must serve again, while a client writes every `pause` microseconds.
-    pub(super) fn must_come_back(&mut self, member: usize, mut is_away: bool, pause: u64) -> Result<(), String> {
+    pub(super) fn must_come_back(&mut self, member: usize, mut is_away: bool, pause: u64) -> Result<(), Failure> {
         let begun = self.now;
         // The member is away for a second at most. The leader is known, so this takes no longer than to find a new
         // leader.
@@ -249,8 +251,9 @@ impl<M: Machine> Cluster<M> {
                 if self.serves(member) {
                     break; // The member lost its links between two epochs, and was back before its clients noticed.
                 }
-                return Err(format!(
-                    "member {member} is not back after {} ms in which a client wrote every {pause} us (invariant 40)",
+                return Err(broken!(
+                    [40],
+                    "member {member} is not back after {} ms in which a client wrote every {pause} us",
                     (self.now - begun) / 1000
                 ));
             }
@@ -289,7 +292,7 @@ impl<M: Machine> Cluster<M> {
 
     /// A learner must get the last write of all even if its link breaks directly behind it, and no other write follows
     /// (invariants 7, 8).
-    fn must_deliver_last_commit(&mut self) -> Result<(), String> {
+    fn must_deliver_last_commit(&mut self) -> Result<(), Failure> {
         if let Some(member) = self.pick_learner() {
             self.liveness.severed = Some(member);
             self.write_elsewhere(member);
@@ -299,7 +302,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Waits until every running voter has taken over the lineage of one leader, in an epoch after `epoch`.
-    pub(super) fn must_follow(&mut self, epoch: Epoch, within_us: u64) -> Result<(), String> {
+    pub(super) fn must_follow(&mut self, epoch: Epoch, within_us: u64) -> Result<(), Failure> {
         let end = self.now + within_us;
         loop {
             let voters = self.present().into_iter().filter(|member| self.members[*member].votes);
@@ -311,7 +314,7 @@ impl<M: Machine> Cluster<M> {
                 return Ok(());
             }
             if self.now > end {
-                return Err(format!("after {} ms not all of {voters:#b} follow: {last:?}", within_us / 1000));
+                return Err(format!("after {} ms not all of {voters:#b} follow: {last:?}", within_us / 1000).into());
             }
             self.run_until(self.now + 10_000)?;
         }
@@ -332,7 +335,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Leadership moves under load, and no client may lose its connection (invariant 46).
-    fn must_hand_over(&mut self) -> Result<(), String> {
+    fn must_hand_over(&mut self) -> Result<(), Failure> {
         let plan = &self.plan;
         // A successor that serves no clients as a leader disconnects its own clients.
         let is_checked =
@@ -346,22 +349,19 @@ impl<M: Machine> Cluster<M> {
         self.run_until(self.now + 300_000)?;
         let Some((&epoch, &reign)) = self.ledger.reigns.iter().next_back() else { return Ok(()) };
         let unserved = self.liveness.unserved;
-        let successor =
-            self.hand_over(reign.member, None)?.map_err(|why| format!("no hand-over: {why} (invariant 46)"))?;
-        self.must_follow(epoch, 1_000_000).map_err(|why| format!("after a hand-over: {why} (invariant 46)"))?;
+        let successor = self.hand_over(reign.member, None)?.map_err(|why| broken!([46], "no hand-over: {why}"))?;
+        self.must_follow(epoch, 1_000_000).map_err(|why| why.context("after a hand-over").breaks(&[46]))?;
         self.run_until(self.now + 300_000)?;
         (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
         let leader = self.ledger.reigns.values().next_back().map(|reign| reign.member as i64 + 1);
         match self.liveness.unserved - unserved {
             0 if leader == Some(successor.0) => Ok(()),
-            count => {
-                Err(format!("handed over to {successor}: {leader:?} leads, {count} connections ended (invariant 46)"))
-            }
+            count => Err(broken!([46], "handed over to {successor}: {leader:?} leads, {count} connections ended")),
         }
     }
 
     /// Two epochs are used up under load, and no client may lose its connection (invariant 46).
-    fn must_roll_epochs_over(&mut self) -> Result<(), String> {
+    fn must_roll_epochs_over(&mut self) -> Result<(), Failure> {
         let last = |world: &Self| world.ledger.reigns.keys().next_back().copied().unwrap_or_default();
         if self.plan.epoch_txns_max == u32::MAX || !self.clients_may_wait() {
             return Ok(());
@@ -382,16 +382,16 @@ impl<M: Machine> Cluster<M> {
         self.run_until(self.now + 2_000_000)?;
         (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
         if last(self) < epoch.next().next() {
-            return Err(format!("after a minute of writes the epoch is still {:#x} (invariant 46)", last(self).0));
+            return Err(broken!([46], "after a minute of writes the epoch is still {:#x}", last(self).0));
         }
         match self.liveness.unserved - unserved {
             0 => Ok(()),
-            count => Err(format!("{count} connections ended, or were of no use, for a new epoch (invariant 46)")),
+            count => Err(broken!([46], "{count} connections ended, or were of no use, for a new epoch")),
         }
     }
 
     /// Clients that only send pings must keep their sessions, on any member (invariant 19).
-    fn must_keep_idle_sessions(&mut self) -> Result<(), String> {
+    fn must_keep_idle_sessions(&mut self) -> Result<(), Failure> {
         self.liveness.idle = true;
         let longest = self.clients.iter().filter(|client| client.link.is_some()).map(|client| client.timeout_ms);
         let wait_ms = longest.max().unwrap_or(0) as u64 + 3 * self.plan.tick_ms as u64;
@@ -402,16 +402,18 @@ impl<M: Machine> Cluster<M> {
     /// (invariants 25, 46).
     ///
     /// Not checked in runs with hostile peers: one with a voter's id may end a leader's epoch.
-    fn must_keep_leader(&self, epoch: Epoch) -> Result<(), String> {
+    fn must_keep_leader(&self, epoch: Epoch) -> Result<(), Failure> {
         if self.plan.hostile_peers {
             return Ok(());
         }
         let mut before = epoch;
         for (epoch, reign) in self.ledger.reigns.range(epoch.next()..) {
             if epoch_of(reign.initial) != before || (reign.initial as u32) < self.plan.epoch_txns_max {
-                return Err(format!(
-                    "in the calm epoch {:#x} follows {:#x} without a reason: {reign:?} (invariants 25, 46)",
-                    epoch.0, before.0
+                return Err(broken!(
+                    [25, 46],
+                    "in the calm epoch {:#x} follows {:#x} without a reason: {reign:?}",
+                    epoch.0,
+                    before.0
                 ));
             }
             before = *epoch;
@@ -420,7 +422,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All running members must have the same state.
-    pub(super) fn must_agree(&mut self) -> Result<(), String> {
+    pub(super) fn must_agree(&mut self) -> Result<(), Failure> {
         self.liveness.stopped = true;
         let end = self.now + self.plan.election_us();
         loop {
@@ -428,7 +430,7 @@ impl<M: Machine> Cluster<M> {
             self.run_until(self.now + 100_000)?;
             match self.differences() {
                 None => return Ok(()),
-                Some(why) if self.now > end => return Err(format!("in the calm: {why} (invariant 29)")),
+                Some(why) if self.now > end => return Err(broken!([29], "in the calm: {why}")),
                 Some(_) => {}
             }
         }
@@ -441,7 +443,7 @@ impl<M: Machine> Cluster<M> {
             let this = &self.members[member];
             let Some(server) = &this.server else { return Some(format!("member {member} is not up")) };
             if let Err(why) = model.describes(server.machine.tree(), committed) {
-                return Some(format!("member {member} at {committed:#x}: {why}"));
+                return Some(format!("member {member} at {committed:#x}: {}", why.report()));
             }
             let late = server.applied.iter().find(|applied| self.ledger.place(**applied) != committed);
             if let Some(applied) = late.filter(|_| M::SPEAKS_ZAB) {
@@ -460,7 +462,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// All clients leave, and nothing of them may stay (invariants 16, 19).
-    fn must_expire_all(&mut self) -> Result<(), String> {
+    fn must_expire_all(&mut self) -> Result<(), Failure> {
         for client in 0..self.clients.len() {
             self.leave(client);
         }
@@ -474,10 +476,10 @@ impl<M: Machine> Cluster<M> {
         }
         let model = &self.ledger.commits.model;
         if let Some((session, _)) = model.sessions_at(i64::MAX).next() {
-            return Err(format!("session {session:#x} outlived its client (invariant 19)"));
+            return Err(broken!([19], "session {session:#x} outlived its client"));
         }
         if let Some((path, node)) = model.tree_at(i64::MAX).find(|(_, node)| node.session().is_some()) {
-            return Err(format!("{path} outlived its session: {node:?} (invariant 16)"));
+            return Err(broken!([16], "{path} outlived its session: {node:?}"));
         }
         self.must_agree()
     }

@@ -18,6 +18,7 @@ use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
 use super::epochs::EpochFiles;
 use crate::disk::{Disk, Media};
+use crate::failure::Failure;
 
 /// The settings with which a member starts.
 pub struct Start<'a> {
@@ -42,7 +43,7 @@ pub trait Machine: Sized {
     const SPEAKS_ZAB: bool;
 
     /// Starts the machine. Errors: it refuses to start.
-    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Self>, String>;
+    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Self>, Failure>;
     /// The tree with which the shards start.
     fn tree(&self) -> &Tree;
     /// The last zxid in the tree, if it is known.
@@ -154,7 +155,7 @@ impl BootMedia for MemberMedia<'_> {
 impl Machine for Replica {
     const SPEAKS_ZAB: bool = true;
 
-    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Replica>, String> {
+    fn boot(start: &Start<'_>, now: Now) -> Result<Booted<Replica>, Failure> {
         let media = MemberMedia { disk: start.disk, epochs: start.epochs };
         let mut settings = start.settings.clone();
         if let Some(ensemble) = &mut settings.base.ensemble {

@@ -217,10 +217,11 @@ impl std::ops::AddAssign for Summary {
 
 /// Simulates an ensemble with `seed`. After a violation the run is repeated, to return it with a trace.
 pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
-    // Few runs fill their disks.
+    // Few runs fill or lose their disks.
     let draw = match sabotage {
         Some(Sabotage::NeverPurges) => Plan::draw_small_disks,
         Some(Sabotage::CountsNoFiles) => Plan::draw_few_files,
+        Some(Sabotage::HidesDamage | Sabotage::TrustsEmptyDisks | Sabotage::NoIdentities) => Plan::draw_lost_disks,
         _ => Plan::draw,
     };
     run_traced(Options { seed, sabotage, trace: false }, |options| {

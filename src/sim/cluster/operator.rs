@@ -12,11 +12,12 @@ use super::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use super::quorum::QuorumRule;
 use super::world::{Cluster, MemberEvent, WorldEvent};
 use crate::client::ClientState;
+use crate::failure::{Failure, broken};
 use crate::model::CONFIG;
 use crate::protocol::Op;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn operate(&mut self) -> Result<(), String> {
+    pub(super) fn operate(&mut self) -> Result<(), Failure> {
         if self.liveness.is_on() {
             return Ok(());
         }
@@ -50,7 +51,7 @@ impl<M: Machine> Cluster<M> {
         &mut self,
         member: usize,
         wanted: Option<ServerId>,
-    ) -> Result<Result<ServerId, String>, String> {
+    ) -> Result<Result<ServerId, String>, Failure> {
         let mut answer = Err("it does not run".to_owned());
         if self.members[member].server.as_ref().is_some_and(|server| server.replica_stopped_until() <= self.now) {
             self.replica_turn(member, |machine, now, out| answer = machine.hand_over(wanted, now, out))?;
@@ -61,7 +62,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The next step of a member that was told to stop.
-    pub(super) fn keep_leaving(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn keep_leaving(&mut self, member: usize) -> Result<(), Failure> {
         let mut has_left = false;
         if self.members[member].server.as_ref().is_some_and(|server| server.leaves) {
             self.replica_turn(member, |machine, now, out| has_left = machine.leave(now, out))?;
@@ -122,7 +123,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A member writes its lists. The active one must be committed, and never goes back.
-    pub(super) fn write_lists(&mut self, member: usize, lists: Lists) -> Result<(), String> {
+    pub(super) fn write_lists(&mut self, member: usize, lists: Lists) -> Result<(), Failure> {
         let active = lists.views.active.clone();
         self.note(|| format!("member {member}: writes its lists, {:?} is active", active.to_text()));
         let latency = self.disk_latency(member) + self.plan.epoch_file_us;
@@ -130,7 +131,7 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         let before = this.server.as_mut().and_then(|server| server.lists.replace(lists.clone()));
         if before.is_some_and(|before| before.views.active.version > active.version) {
-            return Err(format!("its list of servers goes back to {:#x} (invariant 36)", active.version));
+            return Err(broken!([36], "its list of servers goes back to {:#x}", active.version));
         }
         this.votes = !active.is_observer(lists.own.id);
         this.epochs.write_lists(active.version, (!is_lost).then_some(lists));

@@ -18,6 +18,7 @@ use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::disk::Disk;
+use crate::failure::{Failure, broken};
 use crate::past::Examiner;
 use crate::rng::Rng;
 
@@ -138,12 +139,12 @@ fn has_holes(disk: &Disk, floor: SegmentId) -> bool {
 }
 
 /// A synchronization has not shortened the history, nor does the sweep without bounds.
-fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(), String> {
+fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(), Failure> {
     let (Some(due), bounds) = (due, Bounds::NONE) else { return Ok(()) };
     let source = Source::new(files, reach, &bounds, WallMs(0));
     match source.drop_unneeded(&earlier::list(files)).and_then(|()| source.start()) {
         Ok((start, _)) if start <= due => Ok(()),
-        start => Err(format!("the history began at {due} before a synchronization, and now at {start:?}")),
+        start => Err(format!("the history began at {due} before a synchronization, and now at {start:?}").into()),
     }
 }
 
@@ -195,7 +196,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// What a server's thread `history` does at each of its ticks, and now and then a user's questions.
-    pub(super) fn tend_history(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn tend_history(&mut self, member: usize) -> Result<(), Failure> {
         // Other sabotages are to be found by their own checks.
         if self.options.sabotage.is_some_and(|it| it != Sabotage::PastShowsProposals) {
             return Ok(());
@@ -216,7 +217,7 @@ impl<M: Machine> Cluster<M> {
             && this.disk.snapshot(zxid).is_none()
             && !is_harmed
         {
-            return Err(format!("member {member} has purged the snapshot of {zxid}, which was spared (invariant 55)"));
+            return Err(broken!([55], "member {member} has purged the snapshot of {zxid}, which was spared"));
         }
         if let Some(retained) = standing.purge_retains {
             let bounds = past.spares_within.as_ref().unwrap_or(&bounds);
@@ -237,7 +238,7 @@ impl<M: Machine> Cluster<M> {
             .remove(&member)
             .filter(|(floor, _)| *floor == reach.floor && !is_harmed && self.summary.lost_disks == 0);
         check_reach(&files, standing.durable, due.map(|it| it.1))
-            .map_err(|why| format!("member {member}: {why} (invariant 64)"))?;
+            .map_err(|why| why.context(format!("member {member}")).breaks(&[64]))?;
         if rng.chance(SWEEPS_PER_MILLE) && !self.plan.is_scripted {
             let _ = Source::new(&files, standing.durable, &bounds, now).drop_unneeded(&earlier::list(&files));
         }
@@ -266,6 +267,6 @@ impl<M: Machine> Cluster<M> {
             Examiner { source, through: reach.through.0, model, tree, may_be_damaged, is_excused: &is_excused };
         examiner
             .ask(&mut rng, &mut self.summary)
-            .map_err(|why| format!("member {member}, {bounds:?} at {now:?}, {reach:?}: {why} (invariant 55)"))
+            .map_err(|why| why.context(format!("member {member}, {bounds:?} at {now:?}, {reach:?}")).breaks(&[55]))
     }
 }

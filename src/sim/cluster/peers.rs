@@ -9,6 +9,7 @@ use super::member::Stop;
 use super::network::{OnWire, Wire};
 use super::world::{Cluster, WorldEvent};
 use super::{Sabotage, packets};
+use crate::failure::Failure;
 
 /// The ports of members: their addresses are `member-1:2888:3888` and so on.
 pub const QUORUM_PORT: u16 = 2888;
@@ -54,13 +55,13 @@ impl<M: Machine> Cluster<M> {
         link: LinkId,
         to: &[PeerAddress],
         timeout_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         // Where the list changes, a caller is believed its port, but never its host.
         let is_home = |host: &str| {
             self.plan.reconfigs && ["member-", "127.0.1.", "10.9.9.9"].iter().any(|it| host.starts_with(it))
         };
         if let Some(elsewhere) = to.iter().find(|address| self.resolve(address).is_none() && !is_home(&address.host)) {
-            return Err(format!("it dials {elsewhere}, which is no member's address"));
+            return Err(format!("it dials {elsewhere}, which is no member's address").into());
         }
         let life = self.members[caller].life;
         self.note(|| format!("member {caller} dials {to:?} by {link:?}"));
@@ -82,7 +83,7 @@ impl<M: Machine> Cluster<M> {
         link: LinkId,
         goal: usize,
         port: PeerPort,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let blocked = &self.network.blocked;
         let lost =
             blocked.contains(&(caller, goal)) || blocked.contains(&(goal, caller)) || self.members[goal].is_powered_off;
@@ -115,7 +116,7 @@ impl<M: Machine> Cluster<M> {
         self.peer_turn(goal, PeerNews::Accepted { link: accepted, port, from })
     }
 
-    pub(super) fn call_fails(&mut self, caller: usize, life: u32, link: LinkId) -> Result<(), String> {
+    pub(super) fn call_fails(&mut self, caller: usize, life: u32, link: LinkId) -> Result<(), Failure> {
         if self.members[caller].life != life || !self.network.dials.contains_key(&(caller, link)) {
             return Ok(());
         }
@@ -135,7 +136,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn send_peer(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), String> {
+    pub(super) fn send_peer(&mut self, member: usize, link: LinkId, bytes: &[u8]) -> Result<(), Failure> {
         if let Some(waiting) = self.network.dials.get_mut(&(member, link)) {
             waiting.extend_from_slice(bytes);
             return Ok(());
@@ -214,7 +215,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn drained(&mut self, member: usize, life: u32, link: LinkId) -> Result<(), String> {
+    pub(super) fn drained(&mut self, member: usize, life: u32, link: LinkId) -> Result<(), Failure> {
         if self.members[member].life != life || self.network.find(member, link).is_none() {
             return Ok(());
         }
@@ -253,7 +254,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// A message arrives at an end, unless it is held back.
-    pub(super) fn at_wire(&mut self, wire: u64, side: usize, what: OnWire) -> Result<(), String> {
+    pub(super) fn at_wire(&mut self, wire: u64, side: usize, what: OnWire) -> Result<(), Failure> {
         let blocked = self.network.is_blocked(wire, side);
         let is_unacknowledged = self.network.is_unacknowledged(wire, side);
         let Some(found) = self.network.wires.get_mut(&wire) else { return Ok(()) };
@@ -285,7 +286,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn arrive(&mut self, id: u64, side: usize, what: OnWire) -> Result<(), String> {
+    fn arrive(&mut self, id: u64, side: usize, what: OnWire) -> Result<(), Failure> {
         let Some(wire) = self.network.wires.get_mut(&id) else { return Ok(()) };
         let end = &mut wire.ends[side];
         let (member, link) = (end.member, end.link);
@@ -362,7 +363,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn wire_resumes(&mut self, id: u64, side: usize) -> Result<(), String> {
+    pub(super) fn wire_resumes(&mut self, id: u64, side: usize) -> Result<(), Failure> {
         if self.network.is_blocked(id, side) {
             return Ok(()); // It was blocked again.
         }
@@ -392,7 +393,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    pub(super) fn wire_given_up(&mut self, id: u64, side: usize) -> Result<(), String> {
+    pub(super) fn wire_given_up(&mut self, id: u64, side: usize) -> Result<(), Failure> {
         let is_unacknowledged = self.network.is_unacknowledged(id, side);
         let Some(wire) = self.network.wires.get_mut(&id) else { return Ok(()) };
         wire.ends[side].unacknowledged_since = None;

@@ -186,6 +186,10 @@ impl Plan {
         Plan { disk_bytes, disk_files, filled_disks: rng.chance(150), ..plan }
     }
 
+    pub(super) fn draw_lost_disks(rng: &mut Rng) -> Plan {
+        Plan { lost_disks: true, ..Plan::draw(rng) }
+    }
+
     /// A run with the smallest disks that [`Plan::draw`] gives.
     pub(super) fn draw_small_disks(rng: &mut Rng) -> Plan {
         Plan { disk_bytes: Some(DISK_BYTES_MIN), ..Plan::draw(rng) }

@@ -20,6 +20,7 @@ use super::imports::write_snapshot;
 use super::machine::{Machine, MemberMedia};
 use super::world::Cluster;
 use crate::disk::{Disk, Media};
+use crate::failure::Failure;
 use crate::rng::Rng;
 
 /// The copy of a survivor's disk, and what was read from it.
@@ -35,7 +36,7 @@ struct SurvivorDisk {
 const TICKS_MAX: usize = 100;
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn test_recovery(&mut self, rng: &mut Rng) -> Result<(), String> {
+    pub(super) fn test_recovery(&mut self, rng: &mut Rng) -> Result<(), Failure> {
         let count = self.members.len();
         let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| rng.index(count)).collect();
         let whole = drawn.into_iter().filter(|member| !self.members[*member].lost);
@@ -45,7 +46,7 @@ impl<M: Machine> Cluster<M> {
                 Ok(plan) => break plan,
                 Err(NoRecovery::HasQuorum) => drop(remains.swap_remove(rng.index(remains.len()))),
                 Err(NoRecovery::NoData) => return Ok(()),
-                Err(why) => return Err(format!("members of one ensemble cannot be recovered: {why:?}")),
+                Err(why) => return Err(format!("members of one ensemble cannot be recovered: {why:?}").into()),
             }
         };
         let ends: Vec<(ServerId, Zxid)> = remains.iter().map(|it| (it.facts.id, it.facts.last_zxid)).collect();
@@ -57,7 +58,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn remains(&self, member: usize, rng: &mut Rng) -> Result<SurvivorDisk, String> {
+    fn remains(&self, member: usize, rng: &mut Rng) -> Result<SurvivorDisk, Failure> {
         let (mut disk, mut epochs) = (self.members[member].disk.clone(), self.members[member].epochs.clone());
         disk.cut(rng);
         epochs.cut(rng);
@@ -89,27 +90,28 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The founder has a state that was proposed, with every committed transaction that any survivor has.
-    fn check_founder(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), String> {
+    fn check_founder(&self, plan: &NewEnsemble, state: &State, ends: &[(ServerId, Zxid)]) -> Result<(), Failure> {
         let (ledger, chosen) = (&self.ledger, state.zxid.0);
         if ledger.digest(chosen) != Some(state.tree.digest()) {
-            return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed"));
+            return Err(format!("a recovery goes on from a state at {chosen:#x} that nobody proposed").into());
         }
         if !plan.may_lose_writes && !ledger.holds(chosen, ledger.committed()) {
-            return Err(format!("a recovery promises to lose nothing, and loses {:#x}", ledger.committed()));
+            return Err(format!("a recovery promises to lose nothing, and loses {:#x}", ledger.committed()).into());
         }
         if let Some((id, end)) = ends.iter().find(|(_, end)| !ledger.holds(chosen, ledger.committed_part(end.0))) {
             return Err(format!(
                 "a recovery from {chosen:#x} drops committed transactions that server {id} has in {end}"
-            ));
+            )
+            .into());
         }
         match self.members.iter().find(|member| member.epochs.accepted >= Some(plan.epoch)) {
-            Some(member) => Err(format!("a recovery takes an epoch that member {} has reached", member.id)),
+            Some(member) => Err(format!("a recovery takes an epoch that member {} has reached", member.id).into()),
             None => Ok(()),
         }
     }
 
     /// The old files stay on the disk, as after a crash in the middle of the command.
-    fn start_founder(&self, plan: &NewEnsemble, founder: SurvivorDisk, seed: u64) -> Result<(), String> {
+    fn start_founder(&self, plan: &NewEnsemble, founder: SurvivorDisk, seed: u64) -> Result<(), Failure> {
         let SurvivorDisk { member, mut disk, inventory, mut state, facts } = founder;
         let now = self.members[member].clock.now(self.now);
         let lasting = state.tree.znode_count() - state.tree.ephemeral_count();
@@ -126,14 +128,14 @@ impl<M: Machine> Cluster<M> {
         let tree = booted.replica.tree();
         let found = (tree.digest(), tree.znode_count(), tree.ephemeral_count(), booted.replica.live_sessions().len());
         if found != (head.digest, lasting, 0, 0) {
-            return Err(format!("the founder starts with (digest, znodes, ephemerals, sessions) = {found:?}"));
+            return Err(format!("the founder starts with (digest, znodes, ephemerals, sessions) = {found:?}").into());
         }
         lead_alone(booted, plan.epoch, now)
     }
 }
 
 /// The operator declares all members lost that the command asks about. Errors: the order of the survivors matters.
-fn decide(remains: &[SurvivorDisk]) -> Result<Result<NewEnsemble, NoRecovery>, String> {
+fn decide(remains: &[SurvivorDisk]) -> Result<Result<NewEnsemble, NoRecovery>, Failure> {
     let mut survivors: Vec<Survivor> = remains.iter().map(|it| it.facts.clone()).collect();
     let lost = match plan_recovery(&survivors, &BTreeSet::new()) {
         Err(NoRecovery::Unaccounted(ids)) => ids.into_iter().collect(),
@@ -143,12 +145,12 @@ fn decide(remains: &[SurvivorDisk]) -> Result<Result<NewEnsemble, NoRecovery>, S
     survivors.reverse();
     match plan_recovery(&survivors, &lost) {
         other if other == decided => Ok(decided),
-        other => Err(format!("the same survivors come to two recoveries: {decided:?} and {other:?}")),
+        other => Err(format!("the same survivors come to two recoveries: {decided:?} and {other:?}").into()),
     }
 }
 
 /// Drives the founder, with a disk that never fails, until it has established an epoch above `epoch`.
-fn lead_alone(booted: replica::Booted, epoch: i64, mut now: Now) -> Result<(), String> {
+fn lead_alone(booted: replica::Booted, epoch: i64, mut now: Now) -> Result<(), Failure> {
     let (mut replica, mut out) = (booted.replica, booted.effects);
     for _ in 0..TICKS_MAX {
         let asked = std::mem::take(&mut out);
@@ -157,7 +159,7 @@ fn lead_alone(booted: replica::Booted, epoch: i64, mut now: Now) -> Result<(), S
             let news = match effect {
                 PeerEffect::WriteEpoch { file, epoch } => PeerNews::EpochWritten { file, epoch },
                 PeerEffect::WriteLists(_) => PeerNews::ListsWritten,
-                PeerEffect::Dial { to, .. } => return Err(format!("the founder calls the old member at {to:?}")),
+                PeerEffect::Dial { to, .. } => return Err(format!("the founder calls the old member at {to:?}").into()),
                 _ => continue,
             };
             replica.on_peer(news, now, &mut out);

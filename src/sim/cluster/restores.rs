@@ -10,6 +10,7 @@ use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::disk::Media;
+use crate::failure::{Failure, broken};
 use crate::rng::Rng;
 
 /// A restore that a leader has accepted, and whose end it has not told yet.
@@ -32,7 +33,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Runs until `end`. Meanwhile backups are taken, and sent to whoever seems to lead.
-    pub(super) fn run_with_restores(&mut self, end: u64) -> Result<(), String> {
+    pub(super) fn run_with_restores(&mut self, end: u64) -> Result<(), Failure> {
         let mut rng = Rng::new(self.options.seed.rotate_left(32));
         for _ in 0..3 {
             self.run_until(rng.between(self.now, self.now.midpoint(end)))?;
@@ -55,7 +56,7 @@ impl<M: Machine> Cluster<M> {
         (is_committed && ledger.digest(zxid) == Some(state.tree.digest())).then_some(state)
     }
 
-    pub(super) fn send_backup(&mut self, member: usize, backup: State) -> Result<(), String> {
+    pub(super) fn send_backup(&mut self, member: usize, backup: State) -> Result<(), Failure> {
         let zxid = backup.zxid;
         let state = match self.is_sabotaged(Sabotage::RestoresSessions) {
             true => backup,
@@ -76,7 +77,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Call with the effects of a replica's turn, before they are carried out.
-    pub(super) fn notice_restore(&mut self, member: usize, out: &Effects) -> Result<(), String> {
+    pub(super) fn notice_restore(&mut self, member: usize, out: &Effects) -> Result<(), Failure> {
         let this = &mut self.members[member];
         let Some(server) = &mut this.server else { return Ok(()) };
         let Some(Restoring { backup, proposed: proposed @ None }) = &mut server.restoring else { return Ok(()) };
@@ -90,7 +91,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// What the operator is told is true.
-    pub(super) fn check_restore_outcome(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_restore_outcome(&mut self, member: usize) -> Result<(), Failure> {
         let is_cut = self.members[member].is_cut();
         let Some(server) = self.members[member].server.as_mut().filter(|_| !is_cut) else { return Ok(()) };
         let Some((restoring, outcome)) = server.restoring.zip(server.machine.restore_outcome()) else { return Ok(()) };
@@ -103,7 +104,7 @@ impl<M: Machine> Cluster<M> {
                 self.ended(expired)
             }
             (Err(why), proposed) if proposed.is_none() || !why.starts_with("Nothing was changed") => Ok(()),
-            (told, proposed) => Err(format!("a restore ends with {told:?}, and proposed {proposed:x?} (invariant 54)")),
+            (told, proposed) => Err(broken!([54], "a restore ends with {told:?}, and proposed {proposed:x?}")),
         }
     }
 }

@@ -7,6 +7,7 @@ use ringkeeper_state::mail::{Service, ToShard};
 use super::machine::Machine;
 use super::member::Server;
 use super::world::Cluster;
+use crate::failure::{Failure, broken};
 
 /// A member's own pause counts as silence for no more than this, in microseconds: messages of that time are still
 /// unread.
@@ -47,7 +48,7 @@ impl Serving {
 
 impl<M: Machine> Cluster<M> {
     /// A member's replica sends mail to one of its shards.
-    pub(super) fn check_mail(&mut self, member: usize, shard: usize, mail: &ToShard) -> Result<(), String> {
+    pub(super) fn check_mail(&mut self, member: usize, shard: usize, mail: &ToShard) -> Result<(), Failure> {
         let due = self.due_at(member);
         let Some(Server { serving, .. }) = &mut self.members[member].server else { return Ok(()) };
         match mail {
@@ -62,9 +63,10 @@ impl<M: Machine> Cluster<M> {
                 serving.silent_us.fill(0);
                 let told = serving.told[shard];
                 if serving.everybody && M::SPEAKS_ZAB && !self.ledger.holds(told, due) {
-                    return Err(format!(
+                    return Err(broken!(
+                        [7, 8],
                         "member {member} lets clients in, but shard {shard} knows only {told:#x} of {due:#x}, which was \
-                         committed when its leader called it up to date (invariants 7, 8)"
+                         committed when its leader called it up to date"
                     ));
                 }
             }
@@ -84,7 +86,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Checks a member directly after its tick.
-    pub(super) fn check_quorum_contact(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn check_quorum_contact(&mut self, member: usize) -> Result<(), Failure> {
         let plan = &self.plan;
         // The clocks run at different speeds, and a member reads its own only at ticks.
         let limit_ms = u64::from(plan.sync_limit + 2) * plan.tick_ms as u64;
@@ -104,10 +106,10 @@ impl<M: Machine> Cluster<M> {
             let version = lists.as_ref().map_or(0, |lists| lists.views.active.version);
             let members = reachable.iter().fold(0, |all, other| all | 1 << *other);
             if !self.ledger.lists_from(version).take(1).all(|quorum_rule| quorum_rule.is_quorum(members)) {
-                return Err(format!("member {member} leads, but hears only {reachable:?} (invariant 37)"));
+                return Err(broken!([37], "member {member} leads, but hears only {reachable:?}"));
             }
         } else if reachable.len() == 1 {
-            return Err(format!("member {member} serves clients, but hears nobody (invariant 38)"));
+            return Err(broken!([38], "member {member} serves clients, but hears nobody"));
         }
         Ok(())
     }

@@ -13,11 +13,18 @@ use super::machine::Machine;
 use super::member::{Member, Stop};
 use super::world::{Cluster, Connection, MemberEvent, WorldEvent};
 use crate::client_checker::{ConnPhase, ServerContext};
+use crate::failure::{Failure, broken};
 use crate::net::pieces;
+
+impl Connection {
+    fn is_at(&self, member: usize, shard: usize) -> bool {
+        self.member == member && self.link.at_server && usize::from(self.link.checker.shard) == shard
+    }
+}
 
 impl<M: Machine> Cluster<M> {
     /// Lets the shard read its mailbox, as it does after it has received a request and before it serves it.
-    pub(super) fn drain_mailbox(&mut self, member: usize, shard: usize) -> Result<(), String> {
+    pub(super) fn drain_mailbox(&mut self, member: usize, shard: usize) -> Result<(), Failure> {
         let has_mail =
             |member: &Member<M>| member.server.as_ref().is_some_and(|server| !server.to_shard[shard].queue.is_empty());
         while has_mail(&self.members[member]) && !self.is_sabotaged(Sabotage::LooksTooLate) {
@@ -26,7 +33,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    pub(super) fn mail_at_shard(&mut self, member: usize, shard: usize) -> Result<(), String> {
+    pub(super) fn mail_at_shard(&mut self, member: usize, shard: usize) -> Result<(), Failure> {
         let Some(server) = &mut self.members[member].server else { return Ok(()) };
         let Some(mail) = server.to_shard[shard].queue.pop_front() else { return Ok(()) };
         let mut before = server.applied[shard];
@@ -39,9 +46,9 @@ impl<M: Machine> Cluster<M> {
             let mut through = before;
             for entry in entries.iter() {
                 if entry.zxid.0 < through {
-                    return Err(format!(
-                        "member {member}: the committed stream of shard {shard} goes back from {through:#x} to {} \
-                         (invariant 32)",
+                    return Err(broken!(
+                        [32],
+                        "member {member}: the committed stream of shard {shard} goes back from {through:#x} to {}",
                         entry.zxid
                     ));
                 }
@@ -64,7 +71,7 @@ impl<M: Machine> Cluster<M> {
         self.shard_turn_from(member, before, shard, |machine, now, out| machine.on_mail(mail, now, out))
     }
 
-    pub(super) fn shard_tick(&mut self, member: usize, shard: usize) -> Result<(), String> {
+    pub(super) fn shard_tick(&mut self, member: usize, shard: usize) -> Result<(), Failure> {
         // A tick promises that every readable socket has been read before it.
         for link in self.connections_of(member, shard) {
             self.read_socket(link)?;
@@ -75,14 +82,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn connections_of(&self, member: usize, shard: usize) -> Vec<u64> {
-        let at = |connection: &Connection| {
-            connection.member == member && usize::from(connection.link.checker.shard) == shard
-        };
-        self.connections
-            .iter()
-            .filter(|(_, connection)| at(connection) && connection.link.at_server)
-            .map(|(id, _)| *id)
-            .collect()
+        self.connections.iter().filter(|(_, it)| it.is_at(member, shard)).map(|(id, _)| *id).collect()
     }
 
     pub(super) fn shard_turn(
@@ -90,7 +90,7 @@ impl<M: Machine> Cluster<M> {
         member: usize,
         shard: usize,
         call: impl FnOnce(&mut Shard, Now, &mut shard::Effects),
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let before = self.members[member].server.as_ref().map_or(0, |server| server.applied[shard]);
         self.shard_turn_from(member, before, shard, call)
     }
@@ -101,7 +101,7 @@ impl<M: Machine> Cluster<M> {
         before: i64,
         shard: usize,
         call: impl FnOnce(&mut Shard, Now, &mut shard::Effects),
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         if self.members[member].is_cut() {
             return Ok(());
         }
@@ -169,7 +169,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn check_outputs(&mut self, member: usize, shard: usize, before: i64, out: &shard::Effects) -> Result<(), String> {
+    fn check_outputs(&mut self, member: usize, shard: usize, before: i64, out: &shard::Effects) -> Result<(), Failure> {
         let swaps = self.is_sabotaged(Sabotage::EventAfterReply);
         let Cluster {
             members,
@@ -201,20 +201,14 @@ impl<M: Machine> Cluster<M> {
             own_writes: &mut ledger.commits.own_writes,
         };
         let dirty: BTreeSet<_> = out.dirty.iter().map(|conn| (conn.slot, conn.generation)).collect();
-        let of_shard = |connection: &Connection| {
-            connection.member == member
-                && connection.link.at_server
-                && usize::from(connection.link.checker.shard) == shard
-        };
-        for (id, Connection { link, belief, .. }) in
-            connections.iter_mut().filter(|(_, connection)| of_shard(connection))
-        {
-            let (conn, on_link) = (link.checker.conn, |why: String| format!("link {id} at member {member}: {why}"));
+        for (id, Connection { link, belief, .. }) in connections.iter_mut().filter(|(_, it)| it.is_at(member, shard)) {
+            let (conn, on_link) =
+                (link.checker.conn, |why: Failure| why.context(format!("link {id} at member {member}")));
             let (output, is_withheld) = output_of(&mut server.shards[shard], conn);
             let (checked_bytes, has_output) = (link.checker.checked_bytes, !output.is_empty());
             if output.len() > checked_bytes {
                 if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 && !is_withheld {
-                    return Err(format!("link {id}: output that nobody was told of"));
+                    return Err(format!("link {id}: output that nobody was told of").into());
                 }
                 if swaps && !link.checker.hostile && link.checker.phase == ConnPhase::Live {
                     put_events_last(&mut output[checked_bytes..]);
@@ -264,7 +258,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Sends the output that fits into the client's window. Then closes the connection, if the shard has asked for it
     /// and no output is left.
-    pub(super) fn flush(&mut self, id: u64) -> Result<(), String> {
+    pub(super) fn flush(&mut self, id: u64) -> Result<(), Failure> {
         let Some(Connection { member, link, tls, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         let member = *member;
         let Some(server) = self.members[member].server.as_mut().filter(|_| link.at_server) else { return Ok(()) };
@@ -298,7 +292,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// The server's end of the connection has closed.
-    pub(super) fn hang_up(&mut self, id: u64) -> Result<(), String> {
+    pub(super) fn hang_up(&mut self, id: u64) -> Result<(), Failure> {
         let Some(Connection { member, link, .. }) =
             self.connections.get_mut(&id).filter(|connection| connection.link.at_server)
         else {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::machine::Machine;
 use super::world::{Cluster, WorldEvent};
 use crate::client_checker::ConnPhase;
+use crate::failure::Failure;
 use crate::protocol::{Hello, Op, Reply, Welcome, password};
 use crate::rng::Rng;
 
@@ -57,9 +58,10 @@ impl<M: Machine> Cluster<M> {
         self.options.seed % 10 == 6 && self.options.sabotage.is_none() && M::SPEAKS_ZAB
     }
 
-    pub(super) fn use_shared_session(&mut self) -> Result<(), String> {
+    pub(super) fn use_shared_session(&mut self) -> Result<(), Failure> {
         for id in Vec::from_iter(self.shared.links.keys().copied()) {
-            self.check_shared_link(id).map_err(|why| format!("link {id} of a shared session: {why} (invariant 60)"))?;
+            self.check_shared_link(id)
+                .map_err(|why| why.context(format!("link {id} of a shared session")).breaks(&[60]))?;
         }
         let kept = if self.liveness.is_on() { 0 } else { CONNECTIONS_MAX };
         while self.shared.links.len() > kept
@@ -82,7 +84,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    fn connect_shared(&mut self) -> Result<(), String> {
+    fn connect_shared(&mut self) -> Result<(), Failure> {
         let (member, session) = (self.shared.rng.index(self.members.len()), self.shared.session);
         if self.is_open(member) {
             let timeout_ms = 20 * self.plan.tick_ms;
@@ -109,7 +111,7 @@ impl<M: Machine> Cluster<M> {
         self.shared.links.insert(id, link);
     }
 
-    fn check_shared_link(&mut self, id: u64) -> Result<(), String> {
+    fn check_shared_link(&mut self, id: u64) -> Result<(), Failure> {
         let (Some(mut link), Some(connection)) = (self.shared.links.remove(&id), self.connections.get_mut(&id)) else {
             return Ok(());
         };
@@ -125,7 +127,8 @@ impl<M: Machine> Cluster<M> {
                     return Err(format!(
                         "{value:?} is not committed, but called done by {payload:?}; the last that is: {:?}",
                         commits.shared_values.last()
-                    ));
+                    )
+                    .into());
                 }
             } else {
                 self.shared.session = Welcome::decode(payload, false).map_err(|error| error.to_string())?.session;

@@ -11,6 +11,8 @@ use ringkeeper_state::mail::Connect;
 use ringkeeper_wire::base::{Origin, SessionId};
 use ringkeeper_wire::marks::mark;
 
+use crate::failure::{Failure, broken};
+
 /// How much of a pause a server may count as awake time, in microseconds.
 const PAUSE_COUNTED_US: u64 = 250_000;
 
@@ -158,14 +160,15 @@ impl StandaloneExpiryChecker {
     }
 
     /// Checks a session that the server expires.
-    pub fn check_expiry(&self, session: i64, now: u64) -> Result<(), String> {
+    pub fn check_expiry(&self, session: i64, now: u64) -> Result<(), Failure> {
         let Some(touch) = self.sessions.get(&session) else { return Ok(()) };
         let (_, most) = self.clocks(now);
         let silent_us = most.saturating_sub(touch.most);
         let on_its_way = touch.lapsed_at > 0 && now - touch.lapsed_at < MARGIN_US;
         if silent_us < touch.timeout_least_ms as u64 * 1000 && !on_its_way {
-            return Err(format!(
-                "session {session:#x} expired after {} of {} ms of silence (invariant 19)",
+            return Err(broken!(
+                [19],
+                "session {session:#x} expired after {} of {} ms of silence",
                 silent_us / 1000,
                 touch.timeout_least_ms
             ));
@@ -174,7 +177,7 @@ impl StandaloneExpiryChecker {
     }
 
     /// Checks, while the server runs, that no session has been silent for too long.
-    pub fn check_overdue(&self, tick_ms: i32, now: u64) -> Result<(), String> {
+    pub fn check_overdue(&self, tick_ms: i32, now: u64) -> Result<(), Failure> {
         let (least, _) = self.clocks(now);
         let slack_us = 2 * tick_ms as u64 * 1000 + MARGIN_US;
         for (session, touch) in &self.sessions {
@@ -182,8 +185,9 @@ impl StandaloneExpiryChecker {
             if silent_us > touch.timeout_most_ms as u64 * 1000 + slack_us
                 && !(now < self.lacks_room_until && mark("an expiry waits for room in the journal"))
             {
-                return Err(format!(
-                    "session {session:#x} lives after {} ms of silence, its timeout is {} ms (invariant 19)",
+                return Err(broken!(
+                    [19],
+                    "session {session:#x} lives after {} ms of silence, its timeout is {} ms",
                     silent_us / 1000,
                     touch.timeout_most_ms
                 ));

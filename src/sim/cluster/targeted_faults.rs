@@ -9,6 +9,7 @@ use ringkeeper_machines::replica::PeerPort;
 use super::machine::Machine;
 use super::network::OnWire;
 use super::world::{Cluster, WorldEvent};
+use crate::failure::Failure;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FaultKind {
@@ -44,7 +45,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Causes the planned fault.
-    pub(super) fn inject_targeted_fault(&mut self, member: usize) -> Result<(), String> {
+    pub(super) fn inject_targeted_fault(&mut self, member: usize) -> Result<(), Failure> {
         let Some(TargetedFault { kind, .. }) =
             self.members[member].faults.targeted.take_if(|targeted| targeted.effects == 0)
         else {

@@ -25,6 +25,7 @@ use super::shared_session::SharedSession;
 use super::standalone_expiry::StandaloneExpiryChecker;
 use crate::client::Client;
 use crate::commit::Commits;
+use crate::failure::Failure;
 use crate::net::Link;
 use crate::rng::Rng;
 use crate::run::{Options, Violation};
@@ -275,31 +276,32 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn run_story(
         mut self,
         test: &'static str,
-        story: impl FnOnce(&mut Self) -> Result<(), String>,
+        story: impl FnOnce(&mut Self) -> Result<(), Failure>,
     ) -> Result<Summary, Violation> {
         // A panic of a machine is a violation like any other, and is reported with its trace and seed. (Where panics
         // abort, there is only the seed that the test has printed.)
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| story(&mut self)));
         let outcome = result.unwrap_or_else(|what| {
             let text = what.downcast_ref::<String>().map(String::as_str).or(what.downcast_ref::<&str>().copied());
-            Err(format!("a machine panics: {}", text.unwrap_or("without a word")))
+            Err(format!("a machine panics: {}", text.unwrap_or("without a word")).into())
         });
         self.summary.transactions = self.ledger.commits.model.step_count() as u64;
         self.summary.epochs = self.ledger.reigns.values().filter(|reign| reign.established).count() as u64;
         self.summary.reconfigs = self.ledger.lists_in(self.ledger.committed()).count() as u64 - 1;
         match outcome {
             Ok(()) => Ok(self.summary),
-            Err(what) => Err(Violation {
+            Err(failure) => Err(Violation {
                 test,
                 seed: self.options.seed,
                 step: self.summary.steps,
-                what,
+                what: failure.report(),
+                invariants: failure.invariants,
                 trace: self.trace.lines.into_iter().collect(),
             }),
         }
     }
 
-    fn simulate(&mut self) -> Result<(), String> {
+    fn simulate(&mut self) -> Result<(), Failure> {
         for member in 0..self.members.len() {
             // Sometimes members start late, as if an operator started them one after the other.
             let late = if self.rng.chance(300) && !self.plan.only_elections {
@@ -343,7 +345,7 @@ impl<M: Machine> Cluster<M> {
         self.check_writer_notes()
     }
 
-    pub(super) fn run_until(&mut self, end: u64) -> Result<(), String> {
+    pub(super) fn run_until(&mut self, end: u64) -> Result<(), Failure> {
         while let Some(next) = self.queue.first_entry().filter(|next| next.key().0 < end) {
             let ((at, _), event) = next.remove_entry();
             self.now = at.max(self.now);
@@ -388,7 +390,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    fn dispatch(&mut self, event: WorldEvent) -> Result<(), String> {
+    fn dispatch(&mut self, event: WorldEvent) -> Result<(), Failure> {
         match event {
             WorldEvent::Member { member, life, news } => self.dispatch_to_member(member, life, news),
             WorldEvent::Boot { member } => self.boot(member),

@@ -10,6 +10,7 @@ use super::Sabotage;
 use super::machine::Machine;
 use super::world::Cluster;
 use crate::commit::Sent;
+use crate::failure::{Failure, broken};
 use crate::protocol::Op;
 
 /// One in so many writes of notes is lost.
@@ -66,14 +67,14 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Asks each member's notes about every committed write.
-    pub(super) fn check_writer_notes(&mut self) -> Result<(), String> {
+    pub(super) fn check_writer_notes(&mut self) -> Result<(), Failure> {
         let commits = &self.ledger.commits;
         for this in self.members.iter_mut().filter(|it| !it.writer_files.files.is_empty()) {
             let replica = this.server.as_mut().and_then(|server| server.machine.replica());
             let newest = replica.map(|replica| replica.newest_writer_notes());
             let mut writers = Writers::default();
             if !this.writer_files.files.iter().chain(&newest).all(|file| writers.add(file)) {
-                return Err(format!("member {} has notes that cannot be read (invariant 56)", this.id));
+                return Err(broken!([56], "member {} has notes that cannot be read", this.id));
             }
             for (key @ (session, _), zxid) in &commits.ledger {
                 let Some(writer) = writers.of(SessionId(*session), Zxid(*zxid)) else { continue };
@@ -84,7 +85,7 @@ impl<M: Machine> Cluster<M> {
                 // The simulator gives a `reconfig` other identities behind its client's back.
                 if address.chain(users).collect::<BTreeSet<_>>() != due.collect() && !matches!(op, Op::Reconfig { .. })
                 {
-                    return Err(format!("member {} blames {zxid:#x} of {ids:?} on {writer:?} (invariant 56)", this.id));
+                    return Err(broken!([56], "member {} blames {zxid:#x} of {ids:?} on {writer:?}", this.id));
                 }
             }
         }

@@ -7,6 +7,7 @@ use ringkeeper_wire::base::{Epoch, Zxid};
 use super::script::set;
 use super::*;
 use crate::cluster::file_faults::Target;
+use crate::failure::broken;
 use crate::protocol::Op;
 
 #[test]
@@ -76,7 +77,7 @@ fn a_snapshot_comes_due_on_a_damaged_member() {
         s.ask_for_snapshot(follower)?;
         s.wait(1_000)?;
         if s.summary.snapshots > written {
-            return Err("an empty tree takes the place of the damaged files (invariant 35)".into());
+            return Err(broken!([35], "an empty tree takes the place of the damaged files"));
         }
         s.heal();
         s.must_agree()
@@ -251,7 +252,7 @@ fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
         s.wait(5_000)?;
         match s.room(leader).levels(plan.segment_bytes, 15_000) {
             [Level::Ample, Level::Ample] => s.must_agree(),
-            _ => Err("the disk stays low on room, although old snapshots fill it (invariant 39)".into()),
+            _ => Err(broken!([39], "the disk stays low on room, although old snapshots fill it")),
         }
     });
 }
@@ -336,8 +337,9 @@ fn purge_after_an_empty_epoch(s: &mut Script, first: Op) -> Step<usize> {
     s.wait(500)?;
     let left = s.members[other].disk.segment_ids();
     s.stop(other);
-    // No deleted segment comes back.
+    // No deleted file comes back.
     let disk = &mut s.members[other].disk;
+    disk.lose_snapshot(Zxid::ZERO);
     disk.segment_ids().into_iter().filter(|id| !left.contains(id)).for_each(|id| disk.lose_segment(id));
     Ok(other)
 }

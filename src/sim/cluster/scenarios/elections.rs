@@ -5,6 +5,7 @@ use super::*;
 use crate::cluster::lasting_faults::LastingFault;
 use crate::cluster::member::Stop;
 use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
+use crate::failure::broken;
 use crate::protocol::Op;
 
 /// The member sends, and receives nothing.
@@ -21,7 +22,7 @@ fn a_candidate_sends_and_receives_nothing() {
         s.inject_lasting_fault(2, DEAF);
         s.wait(2_000)?;
         if s.epoch() == epoch {
-            return Err("the deaf member is elected a second time (invariant 40)".into());
+            return Err(broken!([40], "the deaf member is elected a second time"));
         }
         s.must_go_on_without(&[(2, DEAF)])
     });
@@ -235,7 +236,7 @@ fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
             s.must_come_back(returning, true, 100_000)?;
             match s.network.wire_count - before {
                 ..=80 => Ok(()),
-                dials => Err(format!("the member has dialled {dials} times (invariant 65)")),
+                dials => Err(broken!([65], "the member has dialled {dials} times")),
             }
         });
     }
@@ -284,7 +285,7 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
             [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
             s.wait(2_000)?;
             s.heal();
-            s.until("the three others have a leader (invariant 39)", |s| s.epoch() > epoch)
+            s.until_promised(&[39], "the three others have a leader", |s| s.epoch() > epoch)
         },
     );
 }

@@ -5,6 +5,7 @@ use ringkeeper_wire::base::open_acl;
 use super::script::{CLIENT, set};
 use super::*;
 use crate::cluster::hiccups::Hiccup;
+use crate::failure::broken;
 use crate::protocol::Op;
 
 #[test]
@@ -213,7 +214,7 @@ fn the_leader_is_paused_ten_times() {
         }
         match s.epoch().0 - epoch.0 {
             0 | 1 => Ok(()),
-            count => Err(format!("{count} elections (invariant 25)")),
+            count => Err(broken!([25], "{count} elections")),
         }
     });
 }
@@ -375,6 +376,6 @@ fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
         s.heal_at_once();
         // With one xid, only its form shows that a reply is another request's.
         s.until("both are answered", |s| s.clients[CLIENT].asked.is_empty())
-            .map_err(|why| why.replace("record ends early", "it is the sync's reply (invariant 5)"))
+            .map_err(|why| if why.what.contains("record ends early") { why.breaks(&[5]) } else { why })
     });
 }

@@ -11,10 +11,11 @@ use crate::cluster::member::Stop;
 use crate::cluster::network::OnWire;
 use crate::cluster::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::Flip;
+use crate::failure::{Failure, broken};
 use crate::protocol::Op;
 
 pub type Script = Cluster<Replica>;
-pub type Step<T = ()> = Result<T, String>;
+pub type Step<T = ()> = Result<T, Failure>;
 
 /// The story's client. The other one writes for the checks of progress.
 pub const CLIENT: usize = 1;
@@ -37,10 +38,15 @@ impl Script {
 
     /// Stops directly behind the event that makes the condition true.
     pub(super) fn until(&mut self, what: &str, is_so: impl Fn(&Script) -> bool) -> Step {
+        self.until_promised(&[], what, is_so)
+    }
+
+    /// The same for a condition that these invariants promise.
+    pub(super) fn until_promised(&mut self, by: &[u8], what: &str, is_so: impl Fn(&Script) -> bool) -> Step {
         let end = self.now + self.plan.election_us();
         while !is_so(self) {
             let next = self.queue.keys().next().map(|(at, _)| *at).filter(|at| *at < end);
-            self.run_until(next.ok_or_else(|| format!("it never happens that {what}"))? + 1)?;
+            self.run_until(next.ok_or_else(|| broken!(*by, "it never happens that {what}"))? + 1)?;
         }
         Ok(())
     }
@@ -48,9 +54,9 @@ impl Script {
     /// These steps must take no longer.
     pub(super) fn within(&mut self, ms: u64, invariant: u8, steps: impl FnOnce(&mut Script) -> Step) -> Step {
         let began = self.now;
-        steps(self).map_err(|why| format!("{why} (invariant {invariant})"))?;
+        steps(self).map_err(|why| why.breaks(&[invariant]))?;
         match (self.now - began) / 1000 {
-            took if took > ms => Err(format!("it takes {took} ms instead of {ms} (invariant {invariant})")),
+            took if took > ms => Err(broken!([invariant], "it takes {took} ms instead of {ms}")),
             _ => Ok(()),
         }
     }
@@ -65,7 +71,7 @@ impl Script {
 
     /// Waits until all running members serve, and have leases.
     pub(super) fn settle(&mut self) -> Step {
-        self.until("all members serve (invariant 39)", |s| {
+        self.until_promised(&[39], "all members serve", |s| {
             s.members.iter().all(|it| it.server.is_none() || s.serves(it.id)) || s.plan.is_standalone() && s.is_open(0)
         })?;
         self.wait(200)
@@ -109,7 +115,7 @@ impl Script {
 
     pub(super) fn hand_over_to(&mut self, successor: usize) -> Step {
         let [leader] = self.roles();
-        self.hand_over(leader, Some(ServerId(successor as i64 + 1)))?.map(drop)
+        self.hand_over(leader, Some(ServerId(successor as i64 + 1)))?.map(drop).map_err(Failure::from)
     }
 
     pub(super) fn let_lead(&mut self, member: usize) -> Step {
@@ -250,7 +256,7 @@ impl Script {
 
     pub(super) fn connect_for(&mut self, member: usize, timeout_ms: i32) -> Step {
         self.call(member, timeout_ms)?;
-        self.until("the client has its session (invariant 39)", |s| s.clients[CLIENT].state == ClientState::Up)
+        self.until_promised(&[39], "the client has its session", |s| s.clients[CLIENT].state == ClientState::Up)
     }
 
     /// Connects with the longest timeout.
@@ -266,7 +272,7 @@ impl Script {
     /// Sends a request, which must be answered on the same connection.
     pub(super) fn request(&mut self, op: Op) -> Step {
         self.submit(op);
-        self.until("the request is answered (invariant 39)", |s| {
+        self.until_promised(&[39], "the request is answered", |s| {
             s.clients[CLIENT].state == ClientState::Up && s.clients[CLIENT].asked.is_empty()
         })
     }

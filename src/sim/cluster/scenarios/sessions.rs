@@ -178,14 +178,13 @@ fn a_client_pings_and_leaves_its_replies_unread() {
         let [_, follower] = s.roles();
         s.connect_for(follower, 4_000)?;
         s.write(&[7; 100_000])?;
+        let session = s.clients[CLIENT].session;
         s.clients[CLIENT].stuck = true;
         s.ask(CLIENT, vec![read(); 30]);
         for _ in 0..10 {
             s.wait(1_000)?;
             s.submit(Op::Ping);
         }
-        s.clients[CLIENT].stuck = false;
-        s.clients[CLIENT].link.into_iter().try_for_each(|link| s.at_client(link, &[]))?;
-        s.within(1_000, 19, |s| s.request(Op::Ping))
+        s.until_promised(&[19], "the session lives", |s| s.ledger.commits.model.session(session).is_some())
     });
 }

@@ -1,0 +1,63 @@
+//! What a check returns when it fails.
+
+use crate::run::Invariant;
+
+/// It has no `Display`, so that no caller turns it into text and loses its invariants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Failure {
+    pub invariants: Vec<Invariant>,
+    pub what: String,
+}
+
+/// A failure of these invariants, with a text as in `format!`.
+macro_rules! broken {
+    ($invariants:expr, $($text:tt)+) => {
+        $crate::failure::Failure::from(format!($($text)+)).breaks(&$invariants)
+    };
+}
+pub(crate) use broken;
+
+impl Failure {
+    pub fn breaks(mut self, invariants: &[u8]) -> Failure {
+        self.invariants.extend(invariants.iter().copied().map(Invariant));
+        self
+    }
+
+    pub fn context(self, context: impl std::fmt::Display) -> Failure {
+        Failure { what: format!("{context}: {}", self.what), ..self }
+    }
+
+    /// The text for a reader, who looks the numbers up in `invariants.md`.
+    pub fn report(&self) -> String {
+        let numbers: Vec<String> = self.invariants.iter().map(|it| it.0.to_string()).collect();
+        match &numbers[..] {
+            [] => self.what.clone(),
+            [one] => format!("{} (invariant {one})", self.what),
+            _ => format!("{} (invariants {})", self.what, numbers.join(", ")),
+        }
+    }
+
+    #[cfg(test)]
+    pub fn is_of(&self, invariants: &[u8]) -> bool {
+        self.invariants.iter().map(|it| &it.0).eq(invariants)
+    }
+}
+
+impl From<String> for Failure {
+    fn from(what: String) -> Failure {
+        Failure { invariants: Vec::new(), what }
+    }
+}
+
+impl From<&str> for Failure {
+    fn from(what: &str) -> Failure {
+        what.to_owned().into()
+    }
+}
+
+#[test]
+fn context_keeps_the_invariants_and_text_adds_none() {
+    let failure = broken!([2], "/a (invariant {}) differs", 7).context("member 1").breaks(&[42]);
+    assert!(failure.is_of(&[2, 42]));
+    assert_eq!(failure.report(), "member 1: /a (invariant 7) differs (invariants 2, 42)");
+}
