@@ -20,8 +20,16 @@ const FRESH_MAX: Duration = Duration::from_secs(5);
 /// A result that has been stale for this long is freed.
 const UNUSED: Duration = Duration::from_secs(20);
 
-/// Results by their keys, each with the time until which it is fresh. Only one is being made at a time.
-pub(super) struct Cache<K, T>(Mutex<VecDeque<(K, Instant, Arc<T>)>>);
+/// Results by their keys. Only one is being made at a time.
+pub(super) struct Cache<K, T>(Mutex<VecDeque<Entry<K, T>>>);
+
+struct Entry<K, T> {
+    key: K,
+    /// The result has all that happened before. `None` if it may be made of other cached results.
+    as_of: Option<Instant>,
+    fresh_until: Instant,
+    result: Arc<T>,
+}
 
 impl<K, T> Default for Cache<K, T> {
     fn default() -> Self {
@@ -41,25 +49,46 @@ impl<K: PartialEq, T> Cache<K, T> {
         is_still_true: impl FnOnce(&T) -> bool,
         make: impl Future<Output = Result<T, Failure>>,
     ) -> Result<Arc<T>, Failure> {
+        self.find(key, None, is_still_true, make).await
+    }
+
+    /// As [`Cache::get`]. If `is_current`, only a result will do that was begun after this call, and `make` must use no
+    /// older one.
+    pub async fn get_current(
+        &self,
+        is_current: bool,
+        key: K,
+        make: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<Arc<T>, Failure> {
+        self.find(key, is_current.then(Instant::now), |_| false, make).await
+    }
+
+    async fn find(
+        &self,
+        key: K,
+        as_of: Option<Instant>,
+        is_still_true: impl FnOnce(&T) -> bool,
+        make: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<Arc<T>, Failure> {
         let mut entries = self.0.lock().await;
         let began = Instant::now();
-        if let Some((_, until, result)) = entries.iter_mut().find(|(other, ..)| *other == key)
-            && (began < *until || is_still_true(result))
+        if let Some(entry) = entries.iter_mut().find(|it| it.key == key && it.as_of >= as_of)
+            && (began < entry.fresh_until || is_still_true(&entry.result))
         {
-            *until = began.max(*until);
-            return Ok(result.clone());
+            entry.fresh_until = began.max(entry.fresh_until);
+            return Ok(entry.result.clone());
         }
-        entries.retain(|(other, ..)| *other != key);
+        entries.retain(|it| it.key != key);
         entries.truncate(ENTRIES_MAX - 1);
         let result = Arc::new(make.await?);
-        let fresh = (began.elapsed() * REST_FACTOR).clamp(FRESH_MIN, FRESH_MAX);
-        entries.push_front((key, Instant::now() + fresh, result.clone()));
+        let fresh_until = Instant::now() + (began.elapsed() * REST_FACTOR).clamp(FRESH_MIN, FRESH_MAX);
+        entries.push_front(Entry { key, as_of: as_of.and(Some(began)), fresh_until, result: result.clone() });
         Ok(result)
     }
 
     pub fn sweep(&self) {
         if let Ok(mut entries) = self.0.try_lock() {
-            entries.retain(|(_, until, _)| until.elapsed() < UNUSED);
+            entries.retain(|it| it.fresh_until.elapsed() < UNUSED);
         }
     }
 }
@@ -79,5 +108,19 @@ mod tests {
         };
         let results: [_; 3] = tokio::join!(ask("a", 1), ask("a", 2), ask("b", 3)).into();
         assert_eq!(results.map(|it| *it.unwrap()), [1, 1, 3]);
+    }
+
+    #[tokio::test]
+    async fn callers_who_want_a_current_result_share_the_next_one() {
+        let cache = Cache::default();
+        let ask = |is_current, result| {
+            cache.get_current(is_current, (), async move {
+                tokio::task::yield_now().await;
+                Ok(result)
+            })
+        };
+        let results: [_; 4] = tokio::join!(ask(false, 1), ask(true, 2), ask(true, 3), ask(false, 4)).into();
+        assert_eq!(results.map(|it| *it.unwrap()), [1, 2, 2, 2]);
+        assert_eq!(*ask(true, 5).await.unwrap(), 5);
     }
 }

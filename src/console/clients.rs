@@ -155,12 +155,14 @@ pub(super) async fn local_clients(user: &User) -> Result<Arc<Vec<Client>>, Failu
         })
         .await)
     };
-    console.state.own_clients.get((), scan).await
+    console.state.own_clients.get_current(user.wants_current, (), scan).await
 }
 
 pub(super) async fn all(user: &User) -> Result<Arc<Gathered<Client>>, Failure> {
-    let local_clients = local_clients(user).await?;
-    user.console.state.clients.get((), user.gather(&local_clients, "clients")).await
+    user.read("/").await?;
+    let target = format!("clients?current={}", user.wants_current);
+    let gather = async { user.gather(&local_clients(user).await?, &target).await };
+    user.console.state.clients.get_current(user.wants_current, (), gather).await
 }
 
 pub(super) async fn of_this_member(user: User) -> Answer {

@@ -44,6 +44,8 @@ pub(super) struct User {
     pub ids: Vec<Id>,
     /// `SCHEME USER:PASSWORD`
     pub credentials: Option<String>,
+    /// `current=true`: lists of clients and watchers must not be older than the request.
+    pub wants_current: bool,
     token: Option<String>,
     read_cache: Arc<Mutex<ReadCache>>,
 }
@@ -77,6 +79,7 @@ impl FromRequestParts<Arc<Console>> for User {
             address: SocketAddr::new(ip, caller.address.port()),
             ids,
             credentials,
+            wants_current: request.uri.query().is_some_and(|query| query.split('&').any(|it| it == "current=true")),
             token,
         })
     }

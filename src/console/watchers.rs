@@ -71,7 +71,7 @@ async fn own(user: &User, question: &WatcherQuery) -> Result<Arc<Vec<Watcher>>, 
         console.scan_shards(take, note).await?;
         Ok(watchers.into_values().collect())
     };
-    console.state.own_watchers.get(question.clone(), scan).await
+    console.state.own_watchers.get_current(user.wants_current, question.clone(), scan).await
 }
 
 pub(super) async fn of_this_member(user: User, Query(question): Query<WatcherQuery>) -> Answer {
@@ -80,10 +80,11 @@ pub(super) async fn of_this_member(user: User, Query(question): Query<WatcherQue
 }
 
 pub(super) async fn of_all(user: User, Query(question): Query<WatcherQuery>) -> Answer {
-    let own = own(&user, &question).await?;
+    user.read(&question.path).await?;
     let escaped: String = question.path.bytes().map(|byte| format!("%{byte:02x}")).collect();
-    let target = format!("watchers?path={escaped}&subtree={}", question.subtree);
-    let all = user.console.state.watchers.get(question, user.gather(&own, &target)).await?;
+    let target = format!("watchers?path={escaped}&subtree={}&current={}", question.subtree, user.wants_current);
+    let gather = async { user.gather(&own(&user, &question).await?, &target).await };
+    let all = user.console.state.watchers.get_current(user.wants_current, question.clone(), gather).await?;
     let mut hosts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
     for watcher in &all.rows {
         let (sessions, watches) = hosts.entry(&watcher.host).or_default();

@@ -174,7 +174,7 @@ impl ServerInfo {
 
     pub fn clients(&self) -> Outcome<Partial<ClientInfo>> {
         if self.has_console() {
-            return self.get("/api/clients", "clients");
+            return self.get("/api/clients?current=true", "clients");
         }
         let read =
             |member: &PeerAddress, text: &str| text.lines().filter_map(|line| connection(member, line)).collect();
@@ -207,7 +207,7 @@ impl ServerInfo {
         let path = self.options.server_path(path);
         if self.has_console() {
             let path: String = form_urlencoded::byte_serialize(path.as_bytes()).collect();
-            return self.get(&format!("/api/watchers?path={path}&subtree={with_subtree}"), "watchers");
+            return self.get(&format!("/api/watchers?path={path}&subtree={with_subtree}&current=true"), "watchers");
         }
         let is_meant = |watched: &str| within(&path, watched).is_some_and(|below| with_subtree || below == "/");
         let found = self.gather("wchp", |_, text| watching(text, is_meant));
