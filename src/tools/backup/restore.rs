@@ -58,7 +58,37 @@ pub struct RestoreArgs {
     ignore_digest: bool,
 
     #[command(flatten)]
+    is_server_named: IsServerNamed,
+
+    // After the field above, because it takes `--server` out of the matches.
+    #[command(flatten)]
     members: MemberArgs,
+}
+
+/// Whether a flag, a variable or a profile has set `--server`. A profile does so by changing the default.
+#[derive(Clone, Copy, Debug)]
+struct IsServerNamed(bool);
+
+impl clap::FromArgMatches for IsServerNamed {
+    fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+        let is_usual =
+            matches.get_one::<String>("server").is_none_or(|it| it == ringkeeper_client::ConnectArgs::DEFAULT_SERVER);
+        Ok(IsServerNamed(!is_usual || matches.value_source("server") != Some(clap::parser::ValueSource::DefaultValue)))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &clap::ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl clap::Args for IsServerNamed {
+    fn augment_args(command: clap::Command) -> clap::Command {
+        command
+    }
+
+    fn augment_args_for_update(command: clap::Command) -> clap::Command {
+        command
+    }
 }
 
 pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
@@ -140,7 +170,7 @@ fn subtree(args: &RestoreArgs, top: &str, members: &Members) -> Result<ExitCode,
     znodes.extend(upwards(&top).skip(1).flat_map(|ancestor| contents.subtree(ancestor, Some(0))));
     drop(contents);
     let manner = Manner { yes: args.yes, dry_run: args.dry_run, only_missing: args.only_missing };
-    Ok(bring_back(&members.options, &members.ports, &top, znodes, manner))
+    Ok(bring_back(&members.options, &members.ports, args.is_server_named.0, &top, znodes, manner))
 }
 
 fn unchanged(why: String) -> String {

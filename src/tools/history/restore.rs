@@ -33,6 +33,7 @@ pub(crate) struct Manner {
 pub(crate) fn bring_back(
     options: &Options,
     ports: &AdminPorts,
+    is_server_named: bool,
     path: &str,
     mut znodes: Vec<Znode>,
     Manner { yes, dry_run, only_missing }: Manner,
@@ -40,7 +41,7 @@ pub(crate) fn bring_back(
     let shell = Shell::with(options.clone(), None, CommonFlags { output: None, json: false, yes, dry_run });
     let outcome = check_path(path).and_then(|()| Target::connect(&shell, path.to_owned())).and_then(|target| {
         let target = Target { only_missing, ..target };
-        let ensemble = check_ensemble(&target.client, options, ports)?;
+        let ensemble = check_ensemble(&target.client, options, ports, is_server_named)?;
         note(&format!("Into {}:", target.name(ensemble.as_ref())));
         let now = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path));
@@ -50,7 +51,12 @@ pub(crate) fn bring_back(
 }
 
 /// Any server will do. But an admin port that is named says which ensemble the user means, if its member serves.
-fn check_ensemble(client: &Client, options: &Options, ports: &AdminPorts) -> Outcome<Option<Provenance>> {
+fn check_ensemble(
+    client: &Client,
+    options: &Options,
+    ports: &AdminPorts,
+    is_server_named: bool,
+) -> Outcome<Option<Provenance>> {
     let serving = ports.choose(options).and_then(|admin| match Identity::ask(&probing(options), &admin)?.unready {
         Some(why) => Err(format!("the member at {admin} does not serve: {why}")),
         None => Ok(admin),
@@ -59,7 +65,12 @@ fn check_ensemble(client: &Client, options: &Options, ports: &AdminPorts) -> Out
         Ok(Ok(ensemble)) => return Ok(Some(ensemble)),
         _ if ports.is_guess => {}
         Ok(Err(why)) => return Err(Kind::Other.because(format!("{why}; nothing was changed [RK8020]"))),
-        Err(why) => note(&format!("Only --server says which ensemble is meant, because {why}.")),
+        Err(why) if is_server_named => note(&format!("Only --server says which ensemble is meant, because {why}.")),
+        Err(why) => {
+            return Err(
+                Kind::Other.because(format!("{why}; name the ensemble with --server; nothing was changed [RK8020]"))
+            );
+        }
     }
     Ok(None)
 }
