@@ -1,6 +1,7 @@
 """Lines of zoo.cfg that Apache ignores, and ringkeeper honours."""
 
 import subprocess
+import time
 
 import pytest
 from fixture import servers, wait_for
@@ -49,3 +50,14 @@ def test_a_larger_buffer_counts_once_the_last_apache_member_is_gone(ensemble, le
     apache.kind = "ringkeeper"
     apache.restart()
     wait_for("the line counts", lambda: takes(three[2], 3_000_000), 30)
+
+
+def test_an_apache_observer_that_is_away_keeps_the_limit(ensemble):
+    four = ensemble(3, observers=["apache39"], settings="jute.maxbuffer=16777216\n", tick=500)
+    wait_for("the leader knows the observer", lambda: four.leader().has_logged("RK4006"), 30)
+    four[4].stop()
+    # An ended link counts for syncLimit ticks by itself.
+    time.sleep(8)
+    four.settle()
+    assert not takes(four.leader(), 3_000_000)
+    four[4].restart()

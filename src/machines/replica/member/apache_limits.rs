@@ -13,10 +13,12 @@ impl Member {
         let Some(apache) = self.apache_limits else { return };
         self.has_ever_met_apache |= self.leases.has_met_apache();
         let Role::Leading(leader) = &self.role else { return };
-        // An absent voter is judged by its last vote. In a new ensemble, ours look like Apache's.
-        let votes_tell = self.has_ever_met_apache || self.identity().is_some();
+        // An absent member is judged by its last vote. Ours look like Apache's until they have the ensemble's identity.
+        let view = &self.settings.view;
+        let vote_tells = |id: ServerId| self.has_ever_met_apache || self.identity().is_some() && view.is_voter(id);
         let was_apache = |id: ServerId| self.voting.seems_foreign(id) && !leader.knows_as_ringkeeper(id);
-        let has_apache = leader.learners().are_mixed() || votes_tell && self.settings.view.voters().any(was_apache);
+        let has_apache =
+            leader.learners().are_mixed() || view.members.keys().any(|id| vote_tells(*id) && was_apache(*id));
         let own = self.settings.field_bytes_max.min(limits::RECORD_BYTES_MAX);
         let bytes_max = if has_apache { own.min(apache.record_bytes) } else { own };
         if std::mem::replace(&mut core.settings.record_bytes_max, bytes_max) > bytes_max {
