@@ -1,15 +1,52 @@
 """For pytest: the fixture that starts servers, and the lines that tests/run reads."""
 
 import contextlib
+import re
+import signal
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-sys.path.append(str(Path(__file__).resolve().parent / "lib"))
+sys.path += [str(Path(__file__).resolve().parent / folder) for folder in ("lib", "ensemble", "install")]
 
+import isolated  # noqa: E402
 from fixture import Ensemble, servers  # noqa: E402
+from skips import Skipped  # noqa: E402
+
+
+def pytest_addoption(parser):
+    parser.addoption("--apache", default="a39", help="for test_callers.py: a38, a39 or rk")
+    parser.addoption("--kills", type=int, default=6, help="for test_unnoticed.py: how many leaders are killed")
+
+
+def pytest_configure():
+    # Ends the run as Ctrl-C does, so that servers and mounts are cleaned away.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call():
+    try:
+        return (yield)
+    except Skipped as reason:
+        pytest.skip(str(reason))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem):
+    """Runs a test that is marked `isolated` in a second pytest, which has networks and mounts of its own."""
+    if not pyfuncitem.get_closest_marker("isolated") or isolated.is_inside():
+        return None
+    isolated.prepare([])
+    done = subprocess.run([*isolated.AROUND, sys.executable, "-m", "pytest", f"{pyfuncitem.path}::{pyfuncitem.name}"], text=True,
+                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, preexec_fn=servers.die_with_parent)
+    if done.returncode != 0:
+        pytest.fail(done.stdout, pytrace=False)
+    if skip := re.search(r"^SKIPPED: \S+: (.*)", done.stdout, re.M):
+        pytest.skip(skip[1])
+    return True
 
 
 @pytest.fixture

@@ -35,8 +35,9 @@ KINDS |= {kind: kind for kind in servers.TARGETS}
 # For short ticks: a session that must outlive a member's start may ask for a minute instead of twenty ticks.
 LONG_SESSION_MS = 60000
 LONG_SESSIONS = f"maxSessionTimeout={LONG_SESSION_MS}\n"
-# Where no election may happen. A leader of ours is left after a silence of a quarter tick at most: 350 ms at the usual tick, 4 s at this one.
+# Where no election may happen. Our leader timeout does not follow the tick, so a cluster with this tick gets one of its own.
 CALM_TICK = 2000 if FIGURES else 16000
+CALM_LEADER_TIMEOUT = "ringkeeper.leaderTimeoutMs=4000\n"
 _open = set()
 
 
@@ -52,16 +53,21 @@ class Cluster:
     """Members 1, 2, 3, ...: the voters first, then the observers. With `hurtable` each has, as far as this machine allows, a network that
     can be cut, a disk that can be slowed down and clocks that can be moved. With `apart` it has only the network."""
 
+    member_class = Member
+
     def __init__(self, voters, observers=(), tick=2000, init=10, sync=5, settings="", heap="256m", jvm=(), hurtable=False,
                  prealloc=1024, apart=False):
         self.tick, self.sync, self.init = tick, sync, init
         self.heap, self.jvm = heap, list(jvm)
         # Left out when trees are compared node by node: the server's own corner, and what a test finds too big (digests cover it).
         self.not_walked = ("/zookeeper",)
+        if tick == CALM_TICK and not FIGURES and "leaderTimeoutMs" not in settings:
+            settings = CALM_LEADER_TIMEOUT + settings
         self.settings = (f"tickTime={tick}\ninitLimit={init}\nsyncLimit={sync}\nmaxClientCnxns=0\nadmin.enableServer=false\n"
                          f"4lw.commands.whitelist=*\npreAllocSize={prealloc}\n{settings}")
         everyone = [*voters, *observers]
-        servers.install("debian", *(["venv", "jars39"] if "apache39" in everyone else []))
+        if set(everyone) != {"ringkeeper"}:
+            servers.install("debian", *(["venv", "jars39"] if "apache39" in everyone else []))
         self.directory = Path(tempfile.mkdtemp(prefix="ringkeeper-ensemble-"))
         self.network = Network(len(everyone)) if apart or hurtable and usable() else None
         self.disks = Disks(len(everyone)) if hurtable else None
@@ -71,7 +77,7 @@ class Cluster:
         _open.add(self)
         for at, kind in enumerate(everyone):
             mine = (2181, 2888, 3888) if self.network else ports[3 * at:3 * at + 3]
-            self.members.append(Member(self, at + 1, kind, at >= len(voters), mine))
+            self.members.append(self.member_class(self, at + 1, kind, at >= len(voters), mine))
 
     @property
     def grips(self):

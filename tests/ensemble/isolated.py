@@ -24,11 +24,15 @@ from skips import need
 INSIDE = "RINGKEEPER_ENSEMBLE_ISOLATED"
 # `ip netns` keeps its names in /run, and network.py reads the links from /sys.
 AROUND = ["unshare", "--net", "--mount", "--propagation", "private", "sh", "-ec",
-          'mount -t tmpfs tmpfs /run; mount -t sysfs sysfs /sys; ip link set lo up; exec "$@"', "-"]
+          f'mount -t tmpfs tmpfs /run; mount -t sysfs sysfs /sys; ip link set lo up; export {INSIDE}=$$; exec "$@"', "-"]
 FIFREEZE, FITHAW = 0xC0045877, 0xC0045878
 LOOP_MAJOR = 7
 # The file is sparse. A lone write takes a few blocks of journal, and a soak test makes many.
 VOLUME_BYTES = 4 << 30
+
+
+def is_inside() -> bool:
+    return os.environ.get(INSIDE) == str(os.getpid())
 
 
 def prepare(kinds: Sequence[str]) -> None:
@@ -42,9 +46,9 @@ def prepare(kinds: Sequence[str]) -> None:
 
 def enter(kinds: Sequence[str]) -> None:
     """Starts the program again in namespaces of its own, unless it is there."""
-    if os.environ.get(INSIDE) != str(os.getpid()):
+    if not is_inside():
         prepare(kinds)
-        os.execvpe(AROUND[0], [*AROUND, sys.executable, *sys.argv], os.environ | {INSIDE: str(os.getpid())})
+        os.execvp(AROUND[0], [*AROUND, sys.executable, *sys.argv])
     if not usable():
         raise Skipped("this machine allows no bridges between network namespaces")
 
@@ -87,7 +91,7 @@ class Isolated(Cluster):
     ADMIN_PORT = 8080
 
     def __init__(self, voters: Sequence[str], *, disks: bool = False, **more: Any) -> None:
-        if os.environ.get(INSIDE) != str(os.getpid()):
+        if not is_inside():
             raise RuntimeError("call isolated.enter() first")
         self.volumes: dict[Member, list[Volume]] = {}
         super().__init__(voters, apart=True, **more)

@@ -54,7 +54,6 @@ part() {
 
 tests/lib/apache.sh debian venv jars39 || { echo "ensemble: 0 passed, 1 failed; Apache and kazoo could not be installed"; exit 1; }
 part faults judge_test
-part faults beliefs_test
 if [ "$matrix" = apache ]; then
     part loopback basic a38,a38,a38 --observers a39
     part basics basic a38,a39,a39 --observers a38
@@ -75,7 +74,6 @@ elif [ "$matrix" = short ]; then
     part basics sasl rk,rk,a39 --observers rk
     part basics sasl rk,rk,a39 --kerberos
     part basics secure rk,rk,rk
-    part basics callers --apache a39
     part faults faults rk,rk,rk --seconds "$seconds" --seed "$seed"
     part faults faults rk,rk,a38 --observers rk --seconds $((seconds / 5)) --seed "$seed"
     part faults faults a39,a39,rk --observers a38 --seconds $((seconds / 5)) --seed "$seed"
@@ -96,8 +94,6 @@ else
         part basics sessions "$apache,$apache,rk" --observers rk --leader "$apache"
     done
     part basics sessions rk,rk,rk --observers rk
-    part basics callers
-    part basics callers --apache a38
     part basics sasl rk,rk,a39 --observers a39
     part basics sasl a39,a39,rk --observers rk
     part basics sasl a39,a39,rk --observers rk --kerberos

@@ -68,9 +68,9 @@ class Ensemble(Cluster):
     election."""
 
     def __init__(self, voters=3, data="empty", server=Server, tick=CALM_TICK, **options):
+        self.member_class = server
         super().__init__(["ringkeeper"] * voters if isinstance(voters, int) else voters, tick=tick, **options)
         for member in self.members:
-            member.__class__ = server
             member.listed = [] if len(self.members) == 1 else None
             datasets.copy(data, member.kind, member.data)
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 import wire
+from bounds import FIGURES
 from member import wait_for
 
 
@@ -50,11 +51,14 @@ def test_a_deposed_leader_keeps_its_clients_at_the_real_size(ensemble, must_cut)
     assert 'mode="Snap"' not in leader.words[before:]
 
 
-def test_a_leader_may_be_silent_for_as_long_as_the_setting_says(ensemble):
-    three = ensemble(3, settings="ringkeeper.leaderTimeoutMs=60000\n")
+@pytest.mark.parametrize(("settings", "seconds"), [("ringkeeper.leaderTimeoutMs=60000\n", 3), ("", 1.2)], ids=["set", "calm_fixture"])
+def test_a_leader_may_be_silent_for_as_long_as_the_setting_says(ensemble, settings, seconds):
+    if FIGURES and not settings:
+        pytest.skip("figures are taken with the default timeout")
+    three = ensemble(3, settings=settings)
     epoch = three.settle() >> 32
     (leader := three.leader()).pause()
-    time.sleep(3)
+    time.sleep(seconds)
     leader.resume()
     assert three.settle() >> 32 == epoch
 

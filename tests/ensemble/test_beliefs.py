@@ -5,6 +5,7 @@
 
 from collections.abc import Callable
 
+import pytest
 from beliefs import CAME_BACK, ENDED_ANSWERED, LIVE_EXPIRED, LOST_WRITE, TWO_HOLDERS, Belief, Ledger
 
 
@@ -39,15 +40,8 @@ CASES: dict[str, tuple[Callable[[Ledger], object], set[str]]] = {
 }
 
 
-def main() -> None:
-    for name, (change, rules) in CASES.items():
-        ledger = sound()
-        change(ledger)
-        found = {finding.rule for finding in ledger.findings() + ledger.lost_writes(1, {"/w"})}
-        if found != rules:
-            raise SystemExit(f"{name}: the judge finds {found or 'nothing'}, and should find {rules or 'nothing'}")
-    print(f"beliefs_test: {len(CASES)} cases passed")
-
-
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize(("change", "rules"), CASES.values(), ids=CASES)
+def test_the_judge_finds_the_broken_rules(change, rules):
+    ledger = sound()
+    change(ledger)
+    assert {finding.rule for finding in ledger.findings() + ledger.lost_writes(1, {"/w"})} == rules

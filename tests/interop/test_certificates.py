@@ -1,16 +1,13 @@
 """Clients' certificates of many kinds, each shown to Apache 3.9 and to ringkeeper. The verdicts differ only as differences.md says."""
 
-import os
+import contextlib
 import socket
 import ssl
-import sys
-from functools import partial
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parent.parent / folder) for folder in ("install", "parity")]
-
-import wire  # noqa: E402
-from common import BINARY, expect, judge, run, scratch, servers, until  # noqa: E402
+import pytest
+import wire
+from common import BINARY, expect, run, scratch, servers, until
 
 AUTHORITY = "basicConstraints=critical,CA:true\nkeyUsage=critical,keyCertSign,cRLSign\n"
 POLICY = "certificatePolicies=1.2.3.4\npolicyConstraints=requireExplicitPolicy:0"
@@ -96,16 +93,24 @@ def compare(ports, due, make):
     expect((verdicts := [gets_session(port, name) for port in ports]) == due, f"Apache and ringkeeper let it in: {verdicts}")
 
 
-def check_config_names_the_differences(server):
+def test_check_config_names_the_differences(both):
+    _, server = both
     expect("unlike Java, this server refuses" in (told := run(BINARY, "check-config", server.cfg)), told)
     for options, due in ({"issuer": "root", "signing": f"{PSS}max"}, "is signed by RSA-PSS"), ({"issuer": "printable"}, "names its issuer"):
         issue("server", extensions="subjectAltName=IP:127.0.0.1", **options)
         expect(f"CN=server {due}" in (told := run("sh", "-c", '"$0" check-config "$1" 2>&1; true', BINARY, server.cfg)), told)
 
 
-def main():
+@pytest.fixture(scope="module")
+def folder():
+    with contextlib.chdir(made := scratch()):
+        yield made
+
+
+@pytest.fixture(scope="module")
+def both(folder):
+    """The secure ports of Apache and ringkeeper, and the latter server."""
     servers.install("debian", "jars39")
-    os.chdir(folder := scratch())
     for name in "root", "bound", "between", "client":
         run("openssl", "genpkey", "-algorithm", "RSA", "-out", f"{name}.key")
     Path("printable.cnf").write_text("[req]\ndistinguished_name=name\nstring_mask=default\n[name]\n")
@@ -120,14 +125,14 @@ def main():
     ports = servers.unused_ports(2)
     with servers.Server("apache39", f"{settings}{ports[0]}\n"), servers.Server("ringkeeper", f"{settings}{ports[1]}\n") as ours:
         until("Apache's secure port", lambda: listens(ports[0]))
-        checks = [(name, partial(compare, ports, *case)) for name, case in CASES.items()]
-        judge("certificates", [*checks, ("check-config names the differences", partial(check_config_names_the_differences, ours))])
+        yield ports, ours
+
+
+@pytest.mark.parametrize("case", CASES.values(), ids=CASES)
+def test_a_certificate_gets_its_verdict(both, case):
+    compare(both[0], *case)
 
 
 def listens(port):
     with socket.socket() as link:
         return link.connect_ex(("127.0.0.1", port)) == 0 and gets_session(port, client()())
-
-
-if __name__ == "__main__":
-    main()

@@ -1,7 +1,4 @@
-#!/usr/bin/env python3
 """Data directories as operators leave them: swapped, misnamed, Apache's, or deleted under a server.
-
-    tests/install/folders.py [WORDS]
 
 Each refusal must change nothing, and its advice in deploy/manual/codes is followed until the data is served.
 """
@@ -13,16 +10,11 @@ import os
 import re
 import shutil
 import subprocess
-import sys
 
-from common import BINARY, HERE, NotRun, expect, judge, named, namespaces, run, scratch, servers, until
-
-if __name__ == "__main__":
-    servers.use_venv()
-    namespaces.enter()
-
-from clients import connected  # noqa: E402
-from fixture import Ensemble, Server  # noqa: E402
+import pytest
+from clients import connected
+from common import BINARY, HERE, NotRun, expect, run, scratch, servers, until
+from fixture import Ensemble, Server
 
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []}
 HOSTS = []
@@ -119,7 +111,7 @@ def apache():
     return first, standalone().copy(first, "version-2").has("old", new=["new"], target="apache38")
 
 
-def swapped_directories():
+def test_swapped_directories():
     host = standalone().has(new=["kept"])
     host.data, host.data_log = host.data_log, host.data
     host.is_refused("RK2010", "swapped")
@@ -130,7 +122,7 @@ def swapped_directories():
     host.has("kept")
 
 
-def a_setting_changes_and_the_files_stay():
+def test_a_setting_changes_and_the_files_stay():
     host = standalone()
     one, two, three = host.data, host.data_log, host.directory / "three"
     host.data_log = one
@@ -153,16 +145,15 @@ def two_names(host, name):
     run(BINARY, "export", "--data-dir", host.data, "--data-log-dir", name, scratch())
 
 
-def one_directory_under_two_names():
+def test_one_directory_under_two_names():
     for form in "{}/link", "{}/data/../data", "{}/data/":
         host = standalone()
         (host.directory / "link").symlink_to("data")
         two_names(host, form.format(host.directory))
 
 
-def one_directory_mounted_twice():
-    if not namespaces.are_entered():
-        raise NotRun("it needs root, and a machine that allows namespaces")
+@pytest.mark.isolated
+def test_one_directory_mounted_twice():
     host = standalone()
     mount = host.data_log
     run("mount", "--bind", host.data, mount)
@@ -170,7 +161,7 @@ def one_directory_mounted_twice():
     run("umount", mount)
 
 
-def a_level_too_deep_or_too_high():
+def test_a_level_too_deep_or_too_high():
     host = standalone().has(new=["kept"])
     theirs = standalone().copy(apache()[0], "version-2")
     for it, inner in (host, "ringkeeper"), (theirs, "version-2"):
@@ -186,7 +177,7 @@ def a_level_too_deep_or_too_high():
     host.has()
 
 
-def a_standalone_server_on_apaches_data():
+def test_a_standalone_server_on_apaches_data():
     host = standalone().copy(apache()[0], "version-2")
     command = re.search("`ringkeeper (import .*)`", host.is_refused("RK1603"))
     run(BINARY, *command[1].split())
@@ -201,7 +192,7 @@ def a_standalone_server_on_apaches_data():
     host.has()
 
 
-def apache_has_run_again():
+def test_apache_has_run_again():
     ours = standalone().copy(apache()[0], "version-2")
     ours.convert()
     # Ours has the higher zxid, and lacks Apache's write all the same.
@@ -228,7 +219,7 @@ def apache_has_run_again():
     older.is_refused("RK1604")
 
 
-def members_on_apaches_data_found_no_ensemble():
+def test_members_on_apaches_data_found_no_ensemble():
     members = ensemble()
     for member in members:
         (member.copy(apache()[0], "version-2").data / "initialize").touch()
@@ -242,13 +233,13 @@ def members_on_apaches_data_found_no_ensemble():
     expect(members[2].names() == {"old"}, "the leader has not sent the data")
 
 
-def empty_members_found_no_ensemble_beside_one_with_apaches_data():
+def test_empty_members_found_no_ensemble_beside_one_with_apaches_data():
     members = ensemble()
     members[0].copy(apache()[0], "version-2")
     have_no_leader([member.launch() for member in members])
 
 
-def apaches_members_are_replaced_in_place():
+def test_apaches_members_are_replaced_in_place():
     members = [member.launch("apache38") for member in ensemble()]
     names = members[0].names("apache")
     for member in members:
@@ -265,7 +256,7 @@ def apaches_members_are_replaced_in_place():
     expect(all(member.names() == names and "RK160" not in member.words for member in members), "Apache's old files are in the way")
 
 
-def a_take_over_is_finished_after_a_crash():
+def test_a_take_over_is_finished_after_a_crash():
     for renamed in [], ["data"]:
         host = standalone().copy(apache()[0], "version-2")
         for name in "acceptedEpoch", "currentEpoch":
@@ -278,7 +269,7 @@ def a_take_over_is_finished_after_a_crash():
         expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
 
 
-def a_directory_vanishes_and_comes_back():
+def test_a_directory_vanishes_and_comes_back():
     for name in "data", "log", "data/ringkeeper":
         host, away = standalone(), scratch() / "away"
         host.launch().names("kept")
@@ -289,7 +280,7 @@ def a_directory_vanishes_and_comes_back():
         expect("RK2013" in host.has("kept").words and "RK2013" not in host.has("kept").words, "the loss is not told exactly once")
 
 
-def the_data_is_deleted_or_replaced():
+def test_the_data_is_deleted_or_replaced():
     def replace(host):
         host.data.rename(scratch() / "away")
         (host.data / "ringkeeper").mkdir(parents=True)
@@ -310,7 +301,7 @@ def the_data_is_deleted_or_replaced():
             host.has()
 
 
-def the_segment_is_lost():
+def test_the_segment_is_lost():
     for how in "rm $0", "cp $0 copy && mv copy $0", ": >$0":
         host = standalone()
         host.launch().names("written-here")
@@ -319,7 +310,7 @@ def the_segment_is_lost():
         host.ends(1, "RK2012", segment.name)
 
 
-def a_member_that_has_lost_its_data_has_no_vote():
+def test_a_member_that_has_lost_its_data_has_no_vote():
     members = [member.launch() for member in ensemble()]
     members[0].names("kept")
     for lost in members[:1], members:
@@ -341,7 +332,7 @@ def a_member_that_has_lost_its_data_has_no_vote():
     expect([member.launch() for member in members][0].names() == set(), "the ensemble is not new")
 
 
-def a_second_server_waits_for_the_first():
+def test_a_second_server_waits_for_the_first():
     first, second = standalone(), standalone()
     first.launch().names("kept")
     for file in first.directory.glob("*/ringkeeper/lock"):
@@ -360,7 +351,7 @@ def a_second_server_waits_for_the_first():
     second.has("kept", "later")
 
 
-def another_user_starts_below_unreadable_folders():
+def test_another_user_starts_below_unreadable_folders():
     if os.geteuid() != 0:
         raise NotRun("it needs root")
     host = standalone()
@@ -374,7 +365,7 @@ def another_user_starts_below_unreadable_folders():
     host.has(new=["kept"], **as_nobody).has("kept", **as_nobody)
 
 
-def a_file_system_cannot_sync_folders():
+def test_a_file_system_cannot_sync_folders():
     library = scratch() / "no_folder_sync.so"
     run("cc", "-shared", "-fPIC", "-o", library, HERE / "no_folder_sync.c")
     environment = os.environ | {"LD_PRELOAD": str(library)}
@@ -385,22 +376,8 @@ def a_file_system_cannot_sync_folders():
     expect("RK210" not in host.words.replace("RK2102", "").replace("RK2101", ""), host.words)
 
 
-def alone(check):
-    try:
-        check()
-    finally:
-        while HOSTS:
-            HOSTS.pop().kill()
-
-
-CHECKS = named(
-    swapped_directories, a_setting_changes_and_the_files_stay, one_directory_under_two_names, one_directory_mounted_twice,
-    a_level_too_deep_or_too_high, a_standalone_server_on_apaches_data, apache_has_run_again, members_on_apaches_data_found_no_ensemble,
-    empty_members_found_no_ensemble_beside_one_with_apaches_data, apaches_members_are_replaced_in_place,
-    a_take_over_is_finished_after_a_crash, a_directory_vanishes_and_comes_back, the_data_is_deleted_or_replaced, the_segment_is_lost,
-    a_member_that_has_lost_its_data_has_no_vote, a_second_server_waits_for_the_first, another_user_starts_below_unreadable_folders,
-    a_file_system_cannot_sync_folders,
-)
-
-if __name__ == "__main__":
-    judge("folders", [(name, functools.partial(alone, check)) for name, check in CHECKS if " ".join(sys.argv[1:]) in name])
+@pytest.fixture(autouse=True)
+def kill_hosts():
+    yield
+    while HOSTS:
+        HOSTS.pop().kill()

@@ -1,35 +1,24 @@
-#!/usr/bin/env python3
-"""The history of real servers, asked over HTTP: on every member, without a quorum, behind ACLs, and on bad days.
-
-    tests/ensemble/past.py [CHECK ...]
-"""
+"""The history of real servers, asked over HTTP: on every member, without a quorum, behind ACLs, and on bad days."""
 
 import base64
 import contextlib
 import hashlib
 import json
 import signal
-import sys
 import time
 import urllib.error
 import urllib.parse
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
-from cluster import Cluster, limit_seconds
+from cluster import Cluster
 from member import Member, expect, wait_for
 
 import servers  # isort: skip
 import wire  # isort: skip
 
 SUPER = "digest super:secret"
-CHECKS: dict[str, Callable[[], None]] = {}
-
-
-def check(function):
-    CHECKS[function.__name__] = function
-    return function
 
 
 def digest(login: str) -> str:
@@ -91,8 +80,7 @@ def same(found: object, due: object) -> None:
     expect(found == due, f"{found!r}, but due was {due!r}")
 
 
-@check
-def every_member_knows_and_a_lonely_one_shows_no_proposal():
+def test_every_member_knows_and_a_lonely_one_shows_no_proposal():
     with running(3) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         with followers[0].connect() as client:
@@ -136,8 +124,7 @@ def every_member_knows_and_a_lonely_one_shows_no_proposal():
         expect("no leader" in ask(leader, "history", path="/app")["known"]["caveats"][-1], "it says that it may know too little")
 
 
-@check
-def who_may_see_it():
+def test_who_may_see_it():
     with running(1) as cluster, cluster[1].connect() as client:
         server = cluster[1]
         client.create("/app")
@@ -166,8 +153,7 @@ def who_may_see_it():
         same([http(cluster[1], path, SUPER)[0] for path in ("/api/node?path=/", "/api/undo?path=/&to=0x0")], [404, 404])
 
 
-@check
-def the_purge_spares_it_until_it_is_switched_off():
+def test_the_purge_spares_it_until_it_is_switched_off():
     with running(1, "snapCount=20\nautopurge.purgeInterval=100ms\n") as cluster, cluster[1].connect() as client:
         server = cluster[1]
 
@@ -185,8 +171,7 @@ def the_purge_spares_it_until_it_is_switched_off():
         wait_for("the error says why the history is short", lambda: "older files were purged" in str(value(server, "/a", first)), 20)
 
 
-@check
-def damage_and_a_restore_are_named():
+def test_damage_and_a_restore_are_named():
     with running(1, "snapCount=40\nringkeeper.packJournal=false\n") as cluster:
         server = cluster[1]
         with server.connect() as client:
@@ -207,18 +192,3 @@ def damage_and_a_restore_are_named():
         same((status, http(server, "/commands/restore", SUPER, backup)[0]), (200, 200))
         expect("by a restore" in str(value(server, "/a", zxids[119])), "the history begins anew")
         same(ask(server, "past", path="/a", at=int(time.time() * 1000) + 1)["znodes"][0]["stat"]["version"], 120)
-
-
-def main() -> None:
-    servers.exit_on_signal()
-    limit_seconds(300)
-    names = sys.argv[1:] or list(CHECKS)
-    for name in names:
-        began = time.monotonic()
-        CHECKS[name]()
-        print(f"ok: {name}, {time.monotonic() - began:.0f} s", flush=True)
-    print(f"past: {len(names)} passed, 0 failed")
-
-
-if __name__ == "__main__":
-    main()

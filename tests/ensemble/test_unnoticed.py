@@ -1,29 +1,18 @@
-"""Leaders are killed under clients of the other members, which must not notice; and the cases in which they have to.
+"""Leaders are killed under clients of the other members, which must not notice; and the cases in which they have to."""
 
-    tests/ensemble/unnoticed.py [--kills 6] [CHECK ...]
-"""
-
-import argparse
 import logging
 import statistics
 import subprocess
-import sys
 import threading
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+import servers
+from cluster import CALM_TICK, LONG_SESSION_MS, LONG_SESSIONS, Cluster
+from kazoo.client import KazooClient, KazooState
+from member import expect, wait_for
 
-import servers  # noqa: E402
-
-if __name__ == "__main__":
-    servers.use_venv()
-
-from cluster import CALM_TICK, LONG_SESSION_MS, LONG_SESSIONS, Cluster, limit_seconds  # noqa: E402
-from kazoo.client import KazooClient, KazooState  # noqa: E402
-from member import expect, wait_for  # noqa: E402
-
-from client import wire  # noqa: E402
+from client import wire
 
 # A busy test machine may take long for an election.
 PATIENT = LONG_SESSIONS + "ringkeeper.electionHoldMs=15000\n"
@@ -103,7 +92,8 @@ def java_writers(count):
     return [subprocess.Popen(command, text=True, preexec_fn=servers.die_with_parent, **pipes) for _ in range(count)]
 
 
-def writers(kills):
+def test_writers(request):
+    kills = request.config.getoption("--kills")
     javas = java_writers(2)
     with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings=PATIENT) as cluster:
         waits = [kill_under_writers(cluster, javas, f"kill{number}") for number in range(kills)]
@@ -122,7 +112,7 @@ def is_closed(client):
     return False
 
 
-def beside_apache(_):
+def test_beside_apache():
     """Clients stay when Apache wins the election, and are disconnected when its leader dies."""
     with Cluster(["ringkeeper", "ringkeeper", "apache39"], settings=PATIENT) as cluster:
         leader = cluster.lead("ringkeeper")
@@ -140,7 +130,7 @@ def beside_apache(_):
             expect(is_closed(client), "Apache has not told which sessions have moved")
 
 
-def a_connection_that_was_left(_):
+def test_a_connection_that_was_left():
     """Its session has gone to the leader, which dies. A write on the old connection must not count."""
     with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings=PATIENT) as cluster:
         leader, follower = cluster.leader(), cluster.followers()[0]
@@ -153,7 +143,7 @@ def a_connection_that_was_left(_):
         expect(sum(name.startswith("probe") for name in staying.children("/")) == 1, "its write has not happened")
 
 
-def a_late_observer(_):
+def test_a_late_observer():
     """It has missed more than the new leader has in memory, and far more than a snapshot of this tree."""
     with Cluster(["ringkeeper"] * 3, ["ringkeeper"], tick=CALM_TICK, settings=PATIENT) as cluster:
         leader, observer = cluster.leader(), cluster[4]
@@ -167,7 +157,7 @@ def a_late_observer(_):
             expect(not is_closed(client) and client.get("/n")[1].version == 1500, "the observer has kept its client")
 
 
-def no_leader_in_time(_):
+def test_no_leader_in_time():
     for hold_ms in 0, 300:
         with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings=f"{LONG_SESSIONS}ringkeeper.electionHoldMs={hold_ms}\n") as cluster:
             leader, (alone, other) = cluster.leader(), cluster.followers()
@@ -176,20 +166,3 @@ def no_leader_in_time(_):
             other.kill()
             leader.kill()
             expect(is_closed(client) and ("no leader is found in time" in alone.words) == (hold_ms > 0), f"a hold of {hold_ms} ms ends")
-
-
-def main():
-    checks = {check.__name__: check for check in (writers, beside_apache, a_connection_that_was_left, a_late_observer, no_leader_in_time)}
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("names", nargs="*", metavar="CHECK", default=list(checks))
-    parser.add_argument("--kills", type=int, default=6)
-    options = parser.parse_args()
-    servers.exit_on_signal()
-    limit_seconds(300 + 10 * options.kills)
-    for name in options.names:
-        checks[name](options.kills)
-    print(f"unnoticed: {len(options.names)} passed, 0 failed")
-
-
-if __name__ == "__main__":
-    main()

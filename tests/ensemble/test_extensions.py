@@ -1,7 +1,4 @@
-"""ClickHouse Keeper's operations, znodes and words, and children in pages, on real servers and beside Apache's.
-
-    tests/ensemble/extensions.py [CHECK ...]
-"""
+"""ClickHouse Keeper's operations, znodes and words, and children in pages, on real servers and beside Apache's."""
 
 import contextlib
 import json
@@ -10,11 +7,10 @@ import re
 import socket
 import struct
 import subprocess
-import sys
 import threading
 
 import keeper as k
-from cluster import CALM_TICK, Cluster, limit_seconds, servers
+from cluster import CALM_TICK, Cluster, servers
 from keeper import call, multi
 from member import expect, wait_for
 
@@ -240,14 +236,14 @@ def everything(member, other):
         expect(audit.count(line) == 1, f"the audit log has {line!r} once")
 
 
-def alone():
+def test_alone():
     with contextlib.closing(Cluster(["ringkeeper"], settings=SETTINGS)) as cluster:
         cluster.launch()
         cluster.wait_serving()
         everything(cluster[1], cluster[1])
 
 
-def ours():
+def test_ours():
     with Cluster(["ringkeeper"] * 3, tick=CALM_TICK, settings=SETTINGS) as cluster:
         follower = cluster.followers()[0]
         everything(follower, cluster.leader())
@@ -261,7 +257,7 @@ def ours():
         same(flags(survivor), ALL_FLAGS)
 
 
-def beside_apache():
+def test_beside_apache():
     """Apache's follower applies what the writes have become. Its leader refuses them, and nobody announces them."""
     with Cluster(["ringkeeper", "ringkeeper", "apache39"], settings="ringkeeper.maxMultiOperations=3000\n") as cluster:
         cluster.lead("ringkeeper")
@@ -281,19 +277,3 @@ def beside_apache():
         cluster.replace(cluster[3], "ringkeeper", "network")
         cluster.wait_serving()
         wait_for("all flags", lambda: [flags(member) for member in cluster.members] == [ALL_FLAGS] * 3, 20)
-
-
-CHECKS = {check.__name__: check for check in (alone, ours, beside_apache)}
-
-
-def main():
-    servers.exit_on_signal()
-    limit_seconds(300)
-    names = sys.argv[1:] or list(CHECKS)
-    for name in names:
-        CHECKS[name]()
-    print(f"extensions: {len(names)} passed, 0 failed")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,10 +1,8 @@
-"""Linearizable reads on real members, under a leader of ours and under Apache's.
-
-    tests/ensemble/linearizable.py
-"""
+"""Linearizable reads on real members, under a leader of ours and under Apache's."""
 
 import keeper
-from cluster import CALM_TICK, LONG_SESSIONS, Cluster, limit_seconds, servers
+import pytest
+from cluster import CALM_TICK, LONG_SESSIONS, Cluster
 from member import expect
 
 from client import wire
@@ -43,7 +41,11 @@ def waits_for_a_quorum(cluster, member, reader, plain):
     expect(reader._reply(7)[1] == 0, "the read is answered when the quorum is back")
 
 
-def under(kinds, leading, settings=""):
+@pytest.mark.parametrize(("leading", "settings"),
+                         [("ringkeeper", ""), ("ringkeeper", "ringkeeper.linearizableReads=true\n"), ("apache39", "")],
+                         ids=["asked_for", "for_all", "under_apache"])
+def test_reads_are_linearizable(leading, settings):
+    kinds = ["ringkeeper", "ringkeeper", leading]
     with Cluster(kinds, tick=CALM_TICK, settings=LONG_SESSIONS + settings) as cluster:
         leader = cluster.lead(leading)
         member = next(member for member in cluster.followers() if member.kind == "ringkeeper")
@@ -61,17 +63,3 @@ def under(kinds, leading, settings=""):
             expect(rounds > 0 and logged == (0 if leading == "ringkeeper" else rounds), f"{rounds} rounds, {logged} logged")
             if not settings:
                 waits_for_a_quorum(cluster, member, reader, plain)
-
-
-def main():
-    servers.exit_on_signal()
-    limit_seconds(300)
-    ours = ["ringkeeper"] * 3
-    runs = (ours, "ringkeeper"), (ours, "ringkeeper", "ringkeeper.linearizableReads=true\n"), ([*ours[1:], "apache39"], "apache39")
-    for run in runs:
-        under(*run)
-    print(f"linearizable: {len(runs)} passed, 0 failed")
-
-
-if __name__ == "__main__":
-    main()

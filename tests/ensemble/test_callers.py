@@ -1,34 +1,28 @@
-#!/usr/bin/env python3
 """Rightful members get past the filter of callers, and strangers do not. Each server has a host of its own.
 
-    callers.py [--apache a39] [--only SCENARIO]
-
-With --apache, one member or joiner is of that kind where it can be. Needs root. Ends with a line `callers: N scenarios passed`.
+One member or joiner is of the kind that `--apache` names, where it can be. Needs root.
 """
 
-import argparse
 import contextlib
 import socket
 import struct
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
+import pytest
+import servers
+import wire
+from bounds import FIGURES, generous
+from cluster import kinds
+from fixture import Ensemble, Server
+from member import expect, wait_for
+from network import ip, usable
+
+from client import Client
+
 TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
-
-import servers  # noqa: E402
-import skips  # noqa: E402
-import wire  # noqa: E402
-from bounds import FIGURES, generous  # noqa: E402
-from cluster import kinds, limit_seconds  # noqa: E402
-from fixture import Ensemble, Server  # noqa: E402
-from member import expect, wait_for  # noqa: E402
-from network import ip, usable  # noqa: E402
-
-from client import Client  # noqa: E402
-
 SETTINGS = ["tickTime=2000", "initLimit=10", "syncLimit=5", "admin.enableServer=false", "4lw.commands.whitelist=*", "preAllocSize=1024",
             "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU="]
 RECONFIG = ["reconfigEnabled=true", "standaloneEnabled=false"]
@@ -122,14 +116,14 @@ def call(sid: int, members: list[str], behind: bytes = b"") -> bytes:
     return struct.pack(">qq", -65536, sid) + wire.string("zk9:3888") + wire.frame(vote)
 
 
-def a_joiner_beside_a_member_follows_unlisted(hosts: Hosts) -> None:
+def test_a_joiner_beside_a_member_follows_unlisted(hosts: Hosts) -> None:
     hosts.form(1, more=RECONFIG)
     hosts.configure(2, *RECONFIG, line(1), "server.2=zk1:2889:3889:observer;2182")
     hosts.start(2, host=1)
     wait_for("the joiner serves", lambda: hosts.mode(1, 2182), 30)
 
 
-def a_reconfig_lets_in_the_joiner_that_it_needs(hosts: Hosts) -> None:
+def test_a_reconfig_lets_in_the_joiner_that_it_needs(hosts: Hosts) -> None:
     leader = hosts.form(2, 3, 4, more=RECONFIG)
     for joiner, kind in (1, "ringkeeper"), (5, hosts.apache):
         voters = [it.sid for it in hosts.awake() if f"server.{it.sid}=" in last_list(hosts, leader)]
@@ -185,7 +179,7 @@ def strangers_stay_out(hosts: Hosts, sid: int) -> None:
     expect("server.9" not in hosts.lists(sid), "a stranger's list is taken")
 
 
-def a_voter_that_an_old_list_lacks_gets_in(hosts: Hosts, voter: int = 5) -> None:
+def test_a_voter_that_an_old_list_lacks_gets_in(hosts: Hosts, voter: int = 5) -> None:
     miss_a_change(hosts, [2, 3, 4], [1, 5])
     hosts.kill(1, 5)
     hosts.start(2)
@@ -195,17 +189,17 @@ def a_voter_that_an_old_list_lacks_gets_in(hosts: Hosts, voter: int = 5) -> None
     hosts.serve(2, voter)
 
 
-def so_does_one_that_has_to_be_dialled_back(hosts: Hosts) -> None:
-    a_voter_that_an_old_list_lacks_gets_in(hosts, 1)
+def test_so_does_one_that_has_to_be_dialled_back(hosts: Hosts) -> None:
+    test_a_voter_that_an_old_list_lacks_gets_in(hosts, 1)
 
 
-def a_leader_calls_a_member_that_knows_nobody(hosts: Hosts) -> None:
+def test_a_leader_calls_a_member_that_knows_nobody(hosts: Hosts) -> None:
     miss_a_change(hosts, [2, 3, 4], [1, 5])
     hosts.start(2)
     hosts.serve(1, 2, 5)
 
 
-def members_are_listed_by_their_second_address(hosts: Hosts) -> None:
+def test_members_are_listed_by_their_second_address(hosts: Hosts) -> None:
     second = {sid: hosts.address(100 + sid) for sid in (1, 2, 3)}
     for sid, address in second.items():
         ip("-n", hosts.network.space(sid), "addr", "add", f"{address}/24", "dev", "eth0")
@@ -214,7 +208,7 @@ def members_are_listed_by_their_second_address(hosts: Hosts) -> None:
     hosts.serve(*second)
 
 
-def sasl_lets_in_from_any_address(hosts: Hosts) -> None:
+def test_sasl_lets_in_from_any_address(hosts: Hosts) -> None:
     """Where the proof is not required, too: then only those who give it get in."""
     hosts.form(1, 2, 3, more=SASL)
     for sid, proves in (4, False), (5, True):
@@ -225,7 +219,7 @@ def sasl_lets_in_from_any_address(hosts: Hosts) -> None:
     expect(not hosts.mode(4), "a caller without a proof is in")
 
 
-def a_sidecar_may_pass_calls_on(hosts: Hosts) -> None:
+def test_a_sidecar_may_pass_calls_on(hosts: Hosts) -> None:
     hosts.form(1, 2, more=["quorumListenOnAllIPs=true"])
     sidecar = ("import socket, sys; link = socket.create_connection((sys.argv[1], 3888), 60, ('127.0.0.6', 0));"
                "link.sendall(sys.stdin.buffer.read()); sys.exit(not link.recv(1))")
@@ -233,7 +227,7 @@ def a_sidecar_may_pass_calls_on(hosts: Hosts) -> None:
     expect(done.returncode == 0, "a call from 127.0.0.6 is not answered")
 
 
-def a_wildcard_stays_at_home(hosts: Hosts) -> None:
+def test_a_wildcard_stays_at_home(hosts: Hosts) -> None:
     """Each calls itself 0.0.0.0, and cannot bind the name that the others know it by."""
     ours = (2, 3) if hosts.apache != "ringkeeper" else (1, 2, 3)
     for sid in 1, 2, 3:
@@ -251,7 +245,7 @@ def a_wildcard_stays_at_home(hosts: Hosts) -> None:
     expect(leader not in ours or hosts.reconfig(leader, [line(1), line(2), line(3, "0.0.0.0")]) == BAD_ARGUMENTS, "a wildcard is listed")
 
 
-def the_own_name_is_looked_up_anew(hosts: Hosts) -> None:
+def test_the_own_name_is_looked_up_anew(hosts: Hosts) -> None:
     """At first it has no address on one host, and a loopback address on another."""
     for sid, own in (1, None), (2, "127.0.1.1"), (3, hosts.address(3)):
         hosts.name(sid, own)
@@ -267,42 +261,11 @@ def the_own_name_is_looked_up_anew(hosts: Hosts) -> None:
     hosts.serve(1, 2)
 
 
-SCENARIOS: list[Callable[[Hosts], None]] = [
-    a_joiner_beside_a_member_follows_unlisted, a_reconfig_lets_in_the_joiner_that_it_needs, a_voter_that_an_old_list_lacks_gets_in,
-    so_does_one_that_has_to_be_dialled_back, a_leader_calls_a_member_that_knows_nobody, members_are_listed_by_their_second_address,
-    sasl_lets_in_from_any_address, a_sidecar_may_pass_calls_on, a_wildcard_stays_at_home, the_own_name_is_looked_up_anew,
-]
-
-
-@contextlib.contextmanager
-def opened(apache: str) -> Iterator[Hosts]:
-    hosts = Hosts(apache)
-    try:
-        yield hosts
-    except Exception:
-        for log in sorted(hosts.directory.glob("*/server.log")):
-            print(f"--- server {log.parent.name}", *log.read_text(errors="replace").splitlines()[-12:], sep="\n")
-        raise
-    finally:
-        hosts.close()
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--apache", type=kinds, default="rk", help="a38 or a39")
-    parser.add_argument("--only", action="append", choices=[scenario.__name__ for scenario in SCENARIOS])
-    options = parser.parse_args()
+@pytest.fixture
+def hosts(request) -> Iterator[Hosts]:
     if not usable():
-        return skips.tell("callers", "network namespaces take root")
-    servers.exit_on_signal()
-    limit_seconds(540)
-    chosen = [scenario for scenario in SCENARIOS if not options.only or scenario.__name__ in options.only]
-    for scenario in chosen:
-        with opened(options.apache[0]) as hosts:
-            scenario(hosts)
-        print(f"  {scenario.__name__}", flush=True)
-    print(f"callers: {len(chosen)} scenarios passed")
-
-
-if __name__ == "__main__":
-    main()
+        pytest.skip("network namespaces take root")
+    with contextlib.closing(Hosts(*kinds(request.config.getoption("--apache")))) as made:
+        yield made
+        for log in sorted(made.directory.glob("*/server.log")):
+            print(f"--- server {log.parent.name}", *log.read_text(errors="replace").splitlines()[-12:], sep="\n")

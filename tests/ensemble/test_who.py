@@ -1,7 +1,5 @@
 """Who made each change, as every member's directory tells it; and the end of a session by the super user.
 
-    tests/ensemble/who.py [CHECK ...]     # ours, beside_apache, alone
-
 The notes are read here by a decoder of this test's own, from the files alone.
 """
 
@@ -15,12 +13,11 @@ import re
 import socket
 import struct
 import subprocess
-import sys
 import urllib.error
 import urllib.request
 from unittest import mock
 
-from cluster import CALM_TICK, Cluster, limit_seconds, servers
+from cluster import CALM_TICK, Cluster, servers
 from member import expect, wait_for
 
 from client import Client, SessionLost, wire
@@ -196,7 +193,7 @@ def prepare(cluster):
     return cluster
 
 
-def ours():
+def test_ours():
     """Three voters and an observer behind a follower, with local sessions."""
     local = "localSessionsEnabled=true\nlocalSessionsUpgradingEnabled=true\nobserver.reconnectDelayMs=100\n"
     with prepare(Cluster(["ringkeeper"] * 3, ["ringkeeper"], tick=CALM_TICK, settings=SUPER_USER + local)) as cluster:
@@ -232,7 +229,7 @@ def ours():
         says(command(follower, hex(client.session)), 1, "nothing was changed")
 
 
-def beside_apache():
+def test_beside_apache():
     # On a busy machine an elected Apache listens late, and then waits for initLimit.
     patient = "leaderConnectDelayDuringRetryMs=1000\n"
     with prepare(Cluster(["ringkeeper", "ringkeeper", "apache39"], tick=CALM_TICK, settings=SUPER_USER + patient)) as cluster:
@@ -251,7 +248,7 @@ def beside_apache():
         expect(not re.search("unexpected quorum packet|Unknown packet type", apache.log.read_text()), "Apache got something new")
 
 
-def alone():
+def test_alone():
     """A standalone server, and all that is refused."""
     cluster = prepare(Cluster(["ringkeeper"], tick=CALM_TICK))
     with contextlib.closing(cluster):
@@ -292,19 +289,3 @@ def alone():
         expect(told == ["127.0.0.1", "proven super"], f"the end of the session is blamed on {told}")
         restart("ringkeeper.historyHours=0\n")
         wait_for("a history that is off has no notes", lambda: not any(server.data.glob("ringkeeper/history/writers.*")), 20)
-
-
-CHECKS = {check.__name__: check for check in (alone, ours, beside_apache)}
-
-
-def main():
-    servers.exit_on_signal()
-    limit_seconds(300)
-    names = sys.argv[1:] or list(CHECKS)
-    for name in names:
-        CHECKS[name]()
-    print(f"who: {len(names)} passed, 0 failed")
-
-
-if __name__ == "__main__":
-    main()

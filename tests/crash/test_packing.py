@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Closed segments of the journal are packed: on real servers, with kill -9 meanwhile, with damage, and back.
 
 With $RINGKEEPER_OLD_BIN, a binary of ringkeeper 0.1, that one is started on packed and on unpacked segments, too.
@@ -7,17 +6,15 @@ With $RINGKEEPER_OLD_BIN, a binary of ringkeeper 0.1, that one is started on pac
 import os
 import shutil
 import signal
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 from unittest import mock
 
-sys.path[:0] = [str(Path(__file__).resolve().parent.parent / folder) for folder in ("install", "ensemble")]
+import pytest
+from common import BINARY, expect, run, scratch, servers, until
 
-from common import BINARY, expect, judge, named, run, scratch, servers, until  # noqa: E402
-
-from client import Client  # noqa: E402
+from client import Client
 
 SEGMENT_BYTES = 8 << 20
 CLOSED = 3
@@ -90,13 +87,17 @@ def flip(file: Path, at: int) -> None:
     file.write_bytes(content)
 
 
-def segments_of_earlier_runs_are_packed() -> str:
+@pytest.fixture(scope="module", autouse=True)
+def journals() -> None:
     with start(PLAIN, f"{OFF}forceSync=no\n") as server, connect(server) as client:
         VALUES.update(fill(client, PLAIN, CLOSED))
-    expect(not any(is_packed(PLAIN, number) for number in range(1, CLOSED + 1)), "it packs though it is told not to")
     shutil.copytree(PLAIN, PACKED, dirs_exist_ok=True)
     with start(PACKED):
         wait_until_packed(PACKED)
+
+
+def test_segments_of_earlier_runs_are_packed() -> None:
+    expect(not any(is_packed(PLAIN, number) for number in range(1, CLOSED + 1)), "it packs though it is told not to")
     expect(not is_packed(PACKED, CLOSED + 1), "the open segment is packed")
     listed = [run(BINARY, "inspect", "--values", segment(data, 2)) for data in (PLAIN, PACKED)]
     expect(listed[0] == listed[1], "inspect shows other transactions")
@@ -104,10 +105,10 @@ def segments_of_earlier_runs_are_packed() -> str:
     expect(100 < each <= 2 * APACHE_BYTES, f"a write takes {each:.0f} bytes")
     run(BINARY, "export", "--data-dir", PACKED, exported := scratch())
     expect(list(VALUES.values())[0] in next(exported.glob("version-2/snapshot.*")).read_bytes(), "export has not read the journal")
-    return f"{each:.0f} bytes a write"
+    print(f"{each:.0f} bytes a write")
 
 
-def a_kill_while_packing_loses_nothing() -> str:
+def test_a_kill_while_packing_loses_nothing() -> None:
     """Each kill comes a little later after the packer has begun a file."""
     data, interrupted = copy(PLAIN), 0
     unfinished = [data / f"ringkeeper/.tmp-{segment(data, number).name}" for number in range(1, CLOSED + 1)]
@@ -129,7 +130,7 @@ def a_kill_while_packing_loses_nothing() -> str:
         has_all(server, VALUES)
         wait_until_packed(data)
     expect(not any(file.exists() for file in unfinished), "an unfinished file is left")
-    return f"{interrupted} of 8 kills left an unfinished file"
+    print(f"{interrupted} of 8 kills left an unfinished file")
 
 
 def has_changed(file: Path, since_ns: int) -> bool:
@@ -139,7 +140,7 @@ def has_changed(file: Path, since_ns: int) -> bool:
         return False
 
 
-def a_segment_is_packed_while_clients_write() -> None:
+def test_a_segment_is_packed_while_clients_write() -> None:
     data = copy(PACKED)
     with start(data) as server, connect(server) as client:
         values = VALUES | fill(client, data, CLOSED + 1)
@@ -148,7 +149,7 @@ def a_segment_is_packed_while_clients_write() -> None:
         has_all(server, values)
 
 
-def the_file_that_packing_frees_is_written_again() -> None:
+def test_the_file_that_packing_frees_is_written_again() -> None:
     """The kill comes while the rest of that file still has the batches of its former life."""
     data, values = scratch(), {}
     with start(data) as server, connect(server) as client:
@@ -169,7 +170,7 @@ def the_file_that_packing_frees_is_written_again() -> None:
         has_all(server, values)
 
 
-def a_damaged_packed_segment_stops_the_start() -> None:
+def test_a_damaged_packed_segment_stops_the_start() -> None:
     harms: list[tuple[Callable[[Path], object], str]] = [
         (lambda file: flip(file, 20), "no valid header"),
         (lambda file: flip(file, 100_000), "in the frame"),
@@ -186,7 +187,7 @@ def a_damaged_packed_segment_stops_the_start() -> None:
         shutil.copy(segment(PACKED, 2), file)
 
 
-def a_damaged_segment_is_left_as_it_is() -> None:
+def test_a_damaged_segment_is_left_as_it_is() -> None:
     data = copy(PLAIN)
     # A start does not read what a snapshot has.
     with start(data, f"{OFF}snapCount=2\n") as server, connect(server) as client:
@@ -200,7 +201,7 @@ def a_damaged_segment_is_left_as_it_is() -> None:
     expect(segment(data, 2).read_bytes() == damaged, "the damaged file has changed")
 
 
-def a_journal_that_ends_in_a_packed_segment_goes_on() -> None:
+def test_a_journal_that_ends_in_a_packed_segment_goes_on() -> None:
     """The operator has given up the lost end, as the message about has-journal advises."""
     data = copy(PACKED)
     for file in (data / "ringkeeper/has-journal", segment(data, CLOSED + 1), segment(data, CLOSED + 2)):
@@ -211,7 +212,7 @@ def a_journal_that_ends_in_a_packed_segment_goes_on() -> None:
         has_all(server, dict(list(VALUES.items())[:2000]) | {"/later": b"later"})
 
 
-def the_setting_leads_back() -> str:
+def test_the_setting_leads_back() -> None:
     data, old = copy(PACKED), os.environ.get("RINGKEEPER_OLD_BIN")
     if old:
         with mock.patch.dict(os.environ, RINGKEEPER_BIN=old):
@@ -222,10 +223,9 @@ def the_setting_leads_back() -> str:
         expect(all(same), f"the segments are not what they were: {same}")
     with mock.patch.dict(os.environ, RINGKEEPER_BIN=old or str(BINARY)), start(data, OFF) as server:
         has_all(server, VALUES)
-    return "with the old binary" if old else ""
 
 
-def going_back_leaves_old_segments_packed() -> None:
+def test_going_back_leaves_old_segments_packed() -> None:
     data = copy(PACKED)
     with start(data, "snapCount=2\n") as server, connect(server) as client:
         until("two snapshots", lambda: client.create("/s", flags=2) and len(list(data.glob("ringkeeper/snapshot.*"))) > 2)
@@ -233,20 +233,3 @@ def going_back_leaves_old_segments_packed() -> None:
         with mock.patch.dict(os.environ, RINGKEEPER_BIN=binary), start(data, OFF) as server:
             has_all(server, VALUES)
         expect(all(is_packed(data, number) for number in range(1, CLOSED + 1)), "it has unpacked what no start reads")
-
-
-if __name__ == "__main__":
-    judge(
-        "packing",
-        named(
-            segments_of_earlier_runs_are_packed,
-            a_kill_while_packing_loses_nothing,
-            a_segment_is_packed_while_clients_write,
-            the_file_that_packing_frees_is_written_again,
-            a_damaged_packed_segment_stops_the_start,
-            a_damaged_segment_is_left_as_it_is,
-            a_journal_that_ends_in_a_packed_segment_goes_on,
-            the_setting_leads_back,
-            going_back_leaves_old_segments_packed,
-        ),
-    )

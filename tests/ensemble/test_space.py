@@ -1,21 +1,16 @@
-#!/usr/bin/env python3
-"""Real servers on small file systems that they, or other programs, fill. Each piece of advice in the manual about a full disk is followed.
-
-    tests/ensemble/space.py [CHECK ...]
-"""
+"""Real servers on small file systems that they, or other programs, fill. The manual's advice about a full disk is followed."""
 
 import contextlib
 import os
 import shutil
 import signal
 import subprocess
-import sys
 import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import Cluster
@@ -23,16 +18,10 @@ from disk import mount_small
 from member import Member, expect, wait_for
 
 import servers  # isort: skip
-from skips import Skipped, tell  # isort: skip
+from skips import Skipped  # isort: skip
 
 PADDING = bytes(50_000)
 FORBIDDEN = "ringkeeper.purgeWhenFull=false\n"
-CHECKS: dict[str, Callable[[], None]] = {}
-
-
-def check(function):
-    CHECKS[function.__name__] = function
-    return function
 
 
 def mount(folder: Path, options: str, failure: type[Exception] = Skipped) -> None:
@@ -170,8 +159,7 @@ def set_aside(member: Member) -> None:
     (member.data / "ringkeeper/journal.0000000000000000.damaged").write_bytes(PADDING)
 
 
-@check
-def own_files():
+def test_own_files():
     """Four times the disk goes through a server with default settings."""
     with small(1) as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -186,8 +174,7 @@ def own_files():
         writer.check(server)
 
 
-@check
-def own_files_of_members():
+def test_own_files_of_members():
     with small(3, apart=True) as cluster:
         leader = cluster.leader()
         writer = Writer(leader)
@@ -198,8 +185,7 @@ def own_files_of_members():
             writer.check(member)
 
 
-@check
-def bursts_that_are_larger_than_the_disk():
+def test_bursts_that_are_larger_than_the_disk():
     """Clients may be hung up on, but the servers find room again."""
     for count in 1, 3:
         with small(count, "size=60m") as cluster:
@@ -216,8 +202,7 @@ def bursts_that_are_larger_than_the_disk():
                 writer.check(member)
 
 
-@check
-def a_limit_that_the_file_system_does_not_tell():
+def test_a_limit_that_the_file_system_does_not_tell():
     """As with a user's quota, there seems to be room: this file system tells none of its sizes, and the number of files is limited."""
     with small(1, "size=0,nr_inodes=24", "snapCount=10\npreAllocSize=8192\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -226,8 +211,7 @@ def a_limit_that_the_file_system_does_not_tell():
         writer.check(server)
 
 
-@check
-def inodes_run_out_before_bytes():
+def test_inodes_run_out_before_bytes():
     """With many snapshots, and with none but those that the server takes to make room."""
     for settings, writes in (("snapCount=10\npreAllocSize=8192\n", 400), ("preAllocSize=4096\n", 3000)):
         with small(1, "size=512m,nr_inodes=24", settings) as cluster:
@@ -238,8 +222,7 @@ def inodes_run_out_before_bytes():
             writer.check(server)
 
 
-@check
-def purging_is_forbidden():
+def test_purging_is_forbidden():
     """The advice of RK2110 and RK2112."""
     with small(1, settings=f"snapCount=20\n{FORBIDDEN}") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -261,8 +244,7 @@ def purging_is_forbidden():
         expect([it.name[-1] for it in files(server, "replaced.*")] == ["2", "3"], "the regular purge leaves two histories")
 
 
-@check
-def purge_by_hand():
+def test_purge_by_hand():
     with small(1, "", f"snapCount=20\n{FORBIDDEN}") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         (script := server.directory / "zkCleanup.sh").symlink_to(Path(servers.ringkeeper_binary()).resolve())
@@ -298,8 +280,7 @@ def purge_by_hand():
         writer.check(server)
 
 
-@check
-def a_start_purges():
+def test_a_start_purges():
     """No member has room for an epoch before it has purged."""
     with small(3, settings=f"snapCount=20\n{FORBIDDEN}") as cluster:
         writer = Writer(leader := cluster.leader())
@@ -315,8 +296,7 @@ def a_start_purges():
             says(member, "RK2111")
 
 
-@check
-def another_program_and_a_lone_server():
+def test_another_program_and_a_lone_server():
     """The advice of RK2105, RK2106 and RK2112: free some space."""
     with small(1, "", "snapCount=10\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -339,8 +319,7 @@ def another_program_and_a_lone_server():
         writer.check(server)
 
 
-@check
-def the_journal_leaves_room_to_get_rid_of_it():
+def test_the_journal_leaves_room_to_get_rid_of_it():
     """While no snapshot can be written, the journal fills its own disk with files that are all needed."""
     with small(1, apart=True) as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -351,8 +330,7 @@ def the_journal_leaves_room_to_get_rid_of_it():
         writer.write(server, 400)
 
 
-@check
-def room_that_comes_back_is_kept_for_the_snapshot_that_has_failed():
+def test_room_that_comes_back_is_kept_for_the_snapshot_that_has_failed():
     with small(1, settings="snapCount=2000\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         with server.connect() as client:
@@ -366,8 +344,7 @@ def room_that_comes_back_is_kept_for_the_snapshot_that_has_failed():
         writer.check(server)
 
 
-@check
-def a_member_that_cannot_read_its_data_deletes_nothing():
+def test_a_member_that_cannot_read_its_data_deletes_nothing():
     with small(3, settings="snapCount=20\n") as cluster:
         writer, hurt = Writer(cluster.leader()), cluster.followers()[0]
         writer.write(cluster.leader(), 60)
@@ -386,8 +363,7 @@ def a_member_that_cannot_read_its_data_deletes_nothing():
         writer.check(hurt)
 
 
-@check
-def a_restore_without_room_is_refused():
+def test_a_restore_without_room_is_refused():
     with small(1, settings=FORBIDDEN) as cluster:
         server, writer = cluster[1], Writer(cluster[1])
         writer.write(server, 1)
@@ -404,8 +380,7 @@ def a_restore_without_room_is_refused():
         writer.check(server)
 
 
-@check
-def another_program_and_members():
+def test_another_program_and_members():
     with small(3) as cluster:
         full = cluster.leader()
         others = [member for member in cluster.members if member is not full]
@@ -436,8 +411,7 @@ def another_program_and_members():
         cluster.check_same()
 
 
-@check
-def a_new_history_waits_for_room():
+def test_a_new_history_waits_for_room():
     with small(3, settings="forceSnapshotSync=true\n") as cluster:
         late, leader = cluster.followers()[0], cluster.leader()
         late.stop()
@@ -452,8 +426,7 @@ def a_new_history_waits_for_room():
         cluster.check_same()
 
 
-@check
-def what_a_member_has_missed_is_larger_than_its_disk():
+def test_what_a_member_has_missed_is_larger_than_its_disk():
     with small(3) as cluster:
         late, leader = cluster.followers()[0], cluster.leader()
         writer = Writer(leader)
@@ -470,8 +443,7 @@ def what_a_member_has_missed_is_larger_than_its_disk():
         writer.check(late)
 
 
-@check
-def a_folder_that_cannot_be_written():
+def test_a_folder_that_cannot_be_written():
     """The advice of RK2003, RK2105 and RK2106: make it writable."""
     with small(1, "", "snapCount=10\nautopurge.purgeInterval=100ms\nringkeeper.historyHours=0\n") as cluster:
         server, writer = cluster[1], Writer(cluster[1])
@@ -498,36 +470,3 @@ def a_folder_that_cannot_be_written():
         server.launch()
         writer.check(server)
         wait_for("the purge after a start deletes what was left", lambda: not first.exists(), 20)
-
-
-def run_check(name: str) -> str:
-    began = time.monotonic()
-    signal.signal(signal.SIGALRM, lambda *_: expect(False, "it takes too long"))
-    signal.alarm(300)
-    try:
-        CHECKS[name]()
-    except Skipped as reason:
-        tell(name, reason)
-        return "skipped"
-    except SystemExit:
-        # Told to end, and cleaned up. The pool would go on with the next check.
-        os._exit(1)
-    except Exception as reason:
-        print(f"FAILED: {name}: {reason!r}", flush=True)
-        return "failed"
-    finally:
-        signal.alarm(0)
-    print(f"ok: {name}, {time.monotonic() - began:.0f} s", flush=True)
-    return "passed"
-
-
-def main() -> int:
-    servers.exit_on_signal()
-    with ProcessPoolExecutor(3) as pool:
-        results = list(pool.map(run_check, sys.argv[1:] or CHECKS))
-    print("space:", ", ".join(f"{results.count(result)} {result}" for result in ("passed", "failed", "skipped")))
-    return int("failed" in results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -1,31 +1,21 @@
-#!/usr/bin/env python3
 """A disk is believed only with proof: wrong files, wrong volumes and wrong modes, and the manual's advice for each.
 
-    damage.py [--only SCENARIO]
-
-Needs no root. Ends with a line `damage: N passed, M failed`.
+Needs no root.
 """
 
-import argparse
 import json
 import os
 import re
 import shutil
 import subprocess
-import sys
-import traceback
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "lib"), str(TESTS / "parity"), str(TESTS / "ensemble")]
-
-import servers  # noqa: E402
-from bounds import generous  # noqa: E402
-from cluster import limit_seconds  # noqa: E402
-from fixture import Ensemble, Server  # noqa: E402
-from member import expect, wait_for  # noqa: E402
+import servers
+from bounds import generous
+from fixture import Ensemble, Server
+from member import expect, wait_for
 
 RK = "ringkeeper"
 SEGMENT_KB = 8192
@@ -164,7 +154,7 @@ def is_noted(host: Host) -> bool:
     return all(reached in note.read_text() for note in host.disk.glob("*/ringkeeper/has-journal"))
 
 
-def a_standalone_server_has_all_or_refuses() -> None:
+def test_a_standalone_server_has_all_or_refuses() -> None:
     with Hosts(1, "snapCount=30\n") as hosts:
         host, early, late = hosts[1], numbered("a", 4), numbered("b", 22)
         hosts.up()
@@ -190,7 +180,7 @@ def a_standalone_server_has_all_or_refuses() -> None:
         expect({"log older", "log missing"} <= set(refused) and not any("identity" in it for it in refused), f"refused: {refused}")
 
 
-def a_member_votes_with_all_or_is_healed() -> None:
+def test_a_member_votes_with_all_or_is_healed() -> None:
     """Only 1 and 2 have the late writes. 2 meets 3 first."""
     with Hosts(3, "snapCount=30\n") as hosts:
         early, late = numbered("a", 4), numbered("b", 22)
@@ -228,7 +218,7 @@ def a_member_votes_with_all_or_is_healed() -> None:
         expect(due <= set(healed) and not any("has-journal" in it for it in healed), f"healed: {healed}")
 
 
-def the_advice_for_a_journal_works() -> None:
+def test_the_advice_for_a_journal_works() -> None:
     with Hosts(1) as hosts:
         host = hosts[1]
         hosts.up()
@@ -264,7 +254,7 @@ def the_advice_for_a_journal_works() -> None:
         expect(host.starts() and host.names() == {"early"}, "the notes were deleted")
 
 
-def an_ensemble_without_a_good_quorum_waits_for_recover() -> None:
+def test_an_ensemble_without_a_good_quorum_waits_for_recover() -> None:
     with Hosts(3) as hosts:
         hosts.up()
         identity = hosts.agree()
@@ -287,7 +277,7 @@ def an_ensemble_without_a_good_quorum_waits_for_recover() -> None:
         expect(hosts.agree() == identity, "another identity")
 
 
-def an_epoch_alone_is_no_history() -> None:
+def test_an_epoch_alone_is_no_history() -> None:
     with Hosts(3) as hosts:
         hosts.up()
         hosts[1].write("kept")
@@ -307,7 +297,7 @@ def an_epoch_alone_is_no_history() -> None:
         hosts.have({"kept"})
 
 
-def a_volume_of_a_former_ensemble_is_refused() -> None:
+def test_a_volume_of_a_former_ensemble_is_refused() -> None:
     with Hosts(3) as hosts:
         for _ in range(3):
             hosts.down()
@@ -347,7 +337,7 @@ def a_volume_of_a_former_ensemble_is_refused() -> None:
         expect(hosts.agree() == identity, "another identity")
 
 
-def a_neighbour_with_a_wrong_line_does_not_displace_a_member() -> None:
+def test_a_neighbour_with_a_wrong_line_does_not_displace_a_member() -> None:
     """The neighbour's server 3 calls these, and so claims the place of the leader, whom a member has to find."""
     with Hosts(3) as hosts, Hosts(3) as neighbours:
         for ensemble, name in (hosts, "ours"), (neighbours, "theirs"):
@@ -368,7 +358,7 @@ def a_neighbour_with_a_wrong_line_does_not_displace_a_member() -> None:
             hosts.up()
 
 
-def a_member_is_standalone_only_by_command() -> None:
+def test_a_member_is_standalone_only_by_command() -> None:
     with Hosts(3) as hosts:
         host = hosts[1]
         hosts.up()
@@ -395,7 +385,7 @@ def a_member_is_standalone_only_by_command() -> None:
         expect(hosts[2].names() == {"before"} and not host.status(), "the detached data counts")
 
 
-def a_standalone_server_grows_with_its_identity() -> None:
+def test_a_standalone_server_grows_with_its_identity() -> None:
     """2 was started alone once, too, and never used."""
     with Hosts(3) as hosts:
         hosts[1].listed = hosts[2].listed = []
@@ -410,7 +400,7 @@ def a_standalone_server_grows_with_its_identity() -> None:
         expect(hosts.agree() == identity, "another identity")
 
 
-def a_list_of_servers_is_disowned_only_by_command() -> None:
+def test_a_list_of_servers_is_disowned_only_by_command() -> None:
     with Hosts(4, "reconfigEnabled=true\nskipACL=yes\n") as hosts:
         first, second = hosts.members[:2], hosts.members[2:]
         hosts.up()
@@ -434,7 +424,7 @@ def a_list_of_servers_is_disowned_only_by_command() -> None:
             hosts.down()
 
 
-def the_majority_judges_a_tree_that_differs() -> None:
+def test_the_majority_judges_a_tree_that_differs() -> None:
     """As after importing from members of which one had drifted. The odd one has the highest id, and is elected."""
     with Hosts(3) as hosts:
         for host in hosts.members[1:]:
@@ -498,12 +488,12 @@ def restored(count: int) -> None:
         expect(hosts.agree() == identity, "another identity")
 
 
-def restore_sets_the_data_aside() -> None:
+def test_restore_sets_the_data_aside() -> None:
     restored(1)
     restored(3)
 
 
-def a_member_that_only_lags_sets_nothing_aside() -> None:
+def test_a_member_that_only_lags_sets_nothing_aside() -> None:
     with Hosts(3, "forceSnapshotSync=true\n") as hosts:
         hosts.up()
         hosts[1].write("early", "gone")
@@ -516,34 +506,3 @@ def a_member_that_only_lags_sets_nothing_aside() -> None:
         hosts.up()
         hosts.have({"early", "late"})
         expect("snapshot received" in hosts[1].words and not list(hosts[1].disk.glob("*/*/replaced.*")), "it has set its past aside")
-
-
-SCENARIOS: list[Callable[[], None]] = [
-    a_standalone_server_has_all_or_refuses, a_member_votes_with_all_or_is_healed, the_advice_for_a_journal_works,
-    an_ensemble_without_a_good_quorum_waits_for_recover, an_epoch_alone_is_no_history, a_volume_of_a_former_ensemble_is_refused,
-    a_neighbour_with_a_wrong_line_does_not_displace_a_member, a_member_is_standalone_only_by_command,
-    a_standalone_server_grows_with_its_identity, a_list_of_servers_is_disowned_only_by_command, the_majority_judges_a_tree_that_differs,
-    restore_sets_the_data_aside, a_member_that_only_lags_sets_nothing_aside,
-]
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--only", action="append", choices=[scenario.__name__ for scenario in SCENARIOS])
-    only = parser.parse_args().only
-    servers.exit_on_signal()
-    limit_seconds(900)
-    chosen, failed = [scenario for scenario in SCENARIOS if not only or scenario.__name__ in only], 0
-    for scenario in chosen:
-        try:
-            scenario()
-            print(f"  {scenario.__name__}", flush=True)
-        except (AssertionError, OSError, subprocess.SubprocessError):
-            failed += 1
-            print(f"FAILED: {scenario.__name__}\n{traceback.format_exc()}", flush=True)
-    print(f"damage: {len(chosen) - failed} passed, {failed} failed")
-    sys.exit(failed > 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,30 +1,24 @@
 """One sick member does not hurt the healthy ones, and a lock never has two holders: members that are cut off, paused, or whose disk hangs.
 
-    tests/ensemble/sick.py [CHECK ...] [--jobs 3] [--list]
-
 Each check is a process with an ensemble in namespaces of its own. They mostly wait, so several run at a time. Needs root and loop devices.
-Ends with a line `sick: N passed, M failed, K skipped`.
 """
 
-import argparse
 import http.client
 import math
-import os
 import re
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+import pytest
 from beliefs import longest_gap
 from believers import Believer, Believers, Contender, Writer
-from cluster import Failed, Member, Skipped, generous, kinds, limit_seconds, servers, wait_for
-from isolated import Isolated, enter, prepare
+from cluster import Failed, Member, generous, kinds, wait_for
+from isolated import Isolated, enter
 from member import expect
-from skips import tell
 
 RK, APACHE = kinds("rk,a39")
 THREE, FIVE, MIXED = kinds("rk,rk,rk"), kinds("rk,rk,rk,rk,rk"), kinds("rk,rk,a39")
@@ -361,55 +355,8 @@ CHECKS: dict[str, Callable[[], str]] = {
 }
 
 
-def run_here(name: str) -> None:
-    try:
-        enter(THREE)
-        limit_seconds(120)
-        print(CHECKS[name]())
-    except Skipped as reason:
-        tell(f"sick {name}", reason)
-    except Failed as reason:
-        sys.exit(str(reason))
-
-
-def run_apart(name: str) -> str:
-    began = time.monotonic()
-    done = subprocess.run([sys.executable, __file__, "--here", name], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-                          env=os.environ | {"PYTHONUNBUFFERED": "1"})
-    *before, last = done.stdout.splitlines() or [f"exit code {done.returncode}"]
-    result = "failed" if done.returncode != 0 else "skipped" if last.startswith("SKIPPED: ") else "passed"
-    verdict = f"{'ok' if result == 'passed' else 'FAILED'}: {name}, {time.monotonic() - began:.0f} s: {last}"
-    print("\n".join([*before, last if result == "skipped" else verdict]), flush=True)
-    return result
-
-
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("checks", nargs="*", metavar="CHECK")
-    parser.add_argument("--jobs", type=int, default=3)
-    parser.add_argument("--list", action="store_true")
-    parser.add_argument("--here", choices=CHECKS, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if unknown := set(options.checks) - set(CHECKS):
-        parser.error(f"there is no check {', '.join(unknown)}; --list shows them")
-    if options.list:
-        print(*CHECKS, sep="\n")
-        return 0
-    if options.here:
-        servers.exit_on_signal()
-        run_here(options.here)
-        return 0
-    names = options.checks or list(CHECKS)
-    try:
-        prepare(MIXED)
-        with ThreadPoolExecutor(options.jobs) as pool:
-            results = list(pool.map(run_apart, names))
-    except Skipped as reason:
-        tell("sick", reason)
-        results = ["skipped"] * len(names)
-    print("sick:", ", ".join(f"{results.count(result)} {result}" for result in ("passed", "failed", "skipped")))
-    return int("failed" in results)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+@pytest.mark.isolated
+@pytest.mark.parametrize("story", CHECKS.values(), ids=CHECKS)
+def test_sick(story):
+    enter(THREE)
+    print(story())
