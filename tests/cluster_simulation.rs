@@ -1,7 +1,7 @@
 //! Simulation of an ensemble: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
-//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test --profile
-//! checked --test cluster_simulation replay -- --nocapture` repeats one run.
+//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test
+//! --test cluster_simulation replay -- --nocapture` repeats one run.
 
 #[path = "support/seeds.rs"]
 mod seeds;

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
 use ringkeeper::codec::opcode::OpCode;
+use rustix::process::Signal;
 use support::{Limit, OPEN, Server, TIMEOUT, figure};
 use wire::Raw;
 use zookeeper_client as zk;
@@ -84,9 +85,9 @@ fn a_pause_of_the_server_ends_no_session() {
                 std::thread::sleep(Duration::from_millis(250));
             }
         };
-        server.signal("STOP");
+        server.signal(Signal::STOP);
         pings(&mut clients, timeout_s + 2);
-        server.signal("CONT");
+        server.signal(Signal::CONT);
         pings(&mut clients, 2);
         for client in &mut clients {
             // A session that had ended would have closed the connection.

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
+use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, scratch};
 
 /// Each is a warning at the start: more than the pipe and the queue hold.
@@ -41,7 +42,7 @@ async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
     });
     let told: usize = notice.unwrap().split("dropped=").nth(1).unwrap().trim().parse().unwrap();
     assert!(told >= counted && told + warnings >= UNKNOWN_KEYS, "{told} told, {counted} counted, {warnings} read");
-    server.signal("TERM");
+    server.signal(Signal::TERM);
     assert!(lines.any(|line| line.contains("stopping")), "the last lines are written");
     assert!(server.wait_for_end(TIMEOUT).success());
 }
@@ -49,6 +50,6 @@ async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
 #[test]
 fn the_end_does_not_wait_for_the_reader() {
     let mut server = unread("log-gone");
-    server.signal("TERM");
+    server.signal(Signal::TERM);
     assert!(server.wait_for_end(TIMEOUT).success());
 }

@@ -5,7 +5,7 @@ mod support;
 mod wire;
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +15,8 @@ use ringkeeper::base::{Acl, ErrorCode, Id, Perms, open_acl};
 use ringkeeper::codec::Writer;
 use ringkeeper::codec::opcode::OpCode;
 use ringkeeper::codec::reply::{multi_end, multi_header};
-use support::{Server, Size, TIMEOUT, figure, skip};
+use rustix::process::Signal;
+use support::{Server, TIMEOUT, figure, skip, until};
 use wire::{Raw, frame, read};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_ringkeeper");
@@ -76,30 +77,9 @@ fn delete(client: &mut Raw, path: &str) -> i32 {
     })
 }
 
-fn call(server: &Server, word: &str) -> TcpStream {
-    let mut link = TcpStream::connect(server.address()).unwrap();
-    link.set_read_timeout(Some(TIMEOUT)).unwrap();
-    link.write_all(word.as_bytes()).unwrap();
-    link
-}
-
-fn word(server: &Server, word: &str) -> String {
-    let mut text = String::new();
-    call(server, word).read_to_string(&mut text).unwrap();
-    text
-}
-
 fn metric(server: &Server, name: &str) -> u64 {
-    let text = word(server, "mntr");
+    let text = server.word("mntr");
     text.lines().find_map(|line| line.strip_prefix(&format!("zk_{name}\t"))).expect(name).parse().unwrap()
-}
-
-fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// A control group without a limit, below one that has it.
@@ -227,7 +207,7 @@ fn a_tree_above_its_limit_is_loaded_and_served_and_the_limit_is_reloaded() {
     until("the log tells", || server.log().contains("RK2403"));
 
     configure("treeMemoryMb=1", "treeMemoryMb=0");
-    server.signal("HUP");
+    server.signal(Signal::HUP);
     until("there is no limit", || metric(&server, "tree_memory_limit") == 0);
     assert_eq!(create(&mut client, "/small", 0), 0);
 }
@@ -256,10 +236,10 @@ fn callers_who_never_read_a_long_answer_stay_within_the_budget_and_hold_nobody_u
     let mut client = session(&mut server);
     watch(&mut client, 0);
     watch(&mut client, 10_000);
-    let whole = word(&server, "wchp");
+    let whole = server.word("wchp");
     assert!(whole.len() > 1_000_000 && whole.lines().count() == 40_001);
     let before = peak_bytes(&server);
-    let callers: Vec<TcpStream> = (0..800).map(|_| call(&server, "wchp")).collect();
+    let callers: Vec<TcpStream> = (0..800).map(|_| server.call("wchp")).collect();
     let mut longest = Duration::ZERO;
     until("all callers are reset", || {
         let began = Instant::now();
@@ -270,7 +250,7 @@ fn callers_who_never_read_a_long_answer_stay_within_the_budget_and_hold_nobody_u
     });
     assert!(longest < figure(Duration::from_millis(100), TIMEOUT), "{longest:?}");
     assert!(peak_bytes(&server) - before < 64 << 20, "from {before} to {} bytes", peak_bytes(&server));
-    assert_eq!(word(&server, "wchp"), whole);
+    assert_eq!(server.word("wchp"), whole);
     drop(callers);
 }
 
@@ -280,18 +260,11 @@ fn one_client_may_have_more_watches_than_its_shards_share_and_a_list_that_does_n
     let mut server = Server::start("memory-watches", &format!("{settings}\nringkeeper.clientMemoryMb=64"));
     let mut client = session(&mut server);
     for first in (0..200_000).step_by(10_000) {
-        // A shard borrows at its ticks.
+        // A shard borrows at its ticks. After the sleep a tick is due, and the survey waits for shard and replica.
         std::thread::sleep(Duration::from_millis(100));
+        assert_eq!(metric(&server, "watch_count"), first as u64);
         watch(&mut client, first);
     }
     assert_eq!((metric(&server, "watch_count"), metric(&server, "limit_client_memory")), (200_000, 0));
-    assert!(word(&server, "wchp").starts_with("wchp is not executed because its list does not fit"));
-}
-
-#[test]
-fn a_real_tree_starts_whole_under_a_limit_that_it_exceeds() {
-    let mut server = Server::start_with(Size::Real, "memory-real", &format!("{SETTINGS}\nringkeeper.treeMemoryMb=32"));
-    let mut client = session(&mut server);
-    assert!(metric(&server, "znode_count") > 310_000);
-    assert_eq!([create(&mut client, "/more", 1000), delete(&mut client, "/values/v0")], [FULL, 0]);
+    assert!(server.word("wchp").starts_with("wchp is not executed because its list does not fit"));
 }

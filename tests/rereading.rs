@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use ringkeeper::base::Zxid;
 use ringkeeper::runtime::DataDirs;
+use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, free_port, scratch};
 
 fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
@@ -57,13 +58,13 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     let [(old, admin), others @ ..] = &mut members[..] else { unreachable!("there are three") };
     let (dirs, client) = (DataDirs::new(&old.data, &old.data), old.client().await);
     let epoch = client.create("/before", b"", OPEN).await.unwrap().0.czxid >> 32;
-    others.iter().for_each(|(other, _)| other.signal("STOP"));
+    others.iter().for_each(|(other, _)| other.signal(Signal::STOP));
     let unanswered = client.create(LOST, b"", OPEN);
     until("the leader logs it", || {
         let journal = dirs.segments().ok()?.into_iter().filter_map(|it| fs::read(dirs.segment_path(it)).ok());
         journal.into_iter().find(|bytes| bytes.windows(LOST.len()).any(|it| it == LOST.as_bytes()))
     });
-    old.signal("STOP");
+    old.signal(Signal::STOP);
     others.iter_mut().for_each(|(other, _)| _ = other.child.kill().and_then(|()| other.child.wait()).unwrap());
     others.iter_mut().for_each(|(other, _)| other.launch());
     until("the others serve", || others.iter().all(|it| shows(it.1, "ringkeeper_has_leader 1")).then_some(()));
@@ -71,7 +72,7 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     // Whoever reads this snapshot waits for its writer.
     let pipe = dirs.snapshot_path(Zxid(7));
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
-    old.signal("CONT");
+    old.signal(Signal::CONT);
     let writer = until("it reads", || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&pipe).ok());
     until("it answers", || shows(*admin, "ringkeeper_has_leader 0").then_some(()));
     fs::remove_file(pipe).unwrap();

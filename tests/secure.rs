@@ -8,7 +8,6 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -237,7 +236,7 @@ fn the_stores_of_clients_and_members_are_looked_at_before_a_start() {
             folder.display()
         );
         std::fs::write(folder.join("zoo.cfg"), text).unwrap();
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+        let mut command = support::binary();
         let done = command.arg("check-config").arg(folder.join("zoo.cfg")).output().unwrap();
         (done.status.success(), String::from_utf8(done.stdout).unwrap())
     };
@@ -287,8 +286,7 @@ fn a_new_ensemble_gets_its_keys_with_one_command() {
     let scratch = support::scratch("cert-keys");
     let folder = scratch.join("keys");
     let cert = |arguments: &[&str]| {
-        let made =
-            Command::new(env!("CARGO_BIN_EXE_ringkeeper")).arg("cert").arg(&folder).args(arguments).output().unwrap();
+        let made = support::binary().arg("cert").arg(&folder).args(arguments).output().unwrap();
         (made.status.success(), String::from_utf8(made.stdout).unwrap() + &String::from_utf8(made.stderr).unwrap())
     };
     let (is_made, lines) = cert(&["localhost,127.0.0.1", "--client", "ann"]);
@@ -329,11 +327,7 @@ fn the_load_generator_speaks_tls() {
         let duration = support::figure("500ms", "1500ms");
         let line =
             format!("bench --server 127.0.0.1:{port} --json -c 2 --keys 4 --warmup 100ms --duration {duration} {more}");
-        Command::new(env!("CARGO_BIN_EXE_ringkeeper"))
-            .current_dir(certificates())
-            .args(line.split(' '))
-            .output()
-            .unwrap()
+        support::binary().current_dir(certificates()).args(line.split(' ')).output().unwrap()
     };
     let report = |more: &str| {
         let done = bench(&format!("--trust-store authority.pem --key-store client.pem {more}"));

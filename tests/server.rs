@@ -2,9 +2,9 @@
 
 mod support;
 
-use std::process::Command;
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, figure, free_port, scratch};
 use zookeeper_client as zk;
 
@@ -138,7 +138,7 @@ async fn a_session_survives_a_restart_of_the_server() {
     let client = server.client().await;
     client.create("/kept", b"v", OPEN).await.unwrap();
     client.create("/alive", b"", &zk::CreateMode::Ephemeral.with_acls(zk::Acls::anyone_all())).await.unwrap();
-    server.signal("KILL");
+    server.signal(Signal::KILL);
     server.child.wait().unwrap();
     server.launch();
     server.wait_until_listening();
@@ -159,7 +159,7 @@ async fn an_interrupt_stops_the_server_cleanly() {
     let mut server = Server::start("interrupt", "");
     let client = server.client().await;
     client.create("/x", b"", OPEN).await.unwrap();
-    server.signal("INT");
+    server.signal(Signal::INT);
     let status = server.wait_for_end(figure(Duration::from_secs(5), TIMEOUT));
     assert!(status.success(), "{status}: {}", server.log());
 }
@@ -170,7 +170,7 @@ fn a_second_server_on_the_same_data_is_refused() {
     let second = server.directory.join("second.cfg");
     let settings = format!("clientPort={}\ndataDir={}\n", free_port(), server.data.display());
     std::fs::write(&second, settings).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_ringkeeper")).arg("serve").arg(&second).output().unwrap();
+    let output = support::binary().arg("serve").arg(&second).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(3), "a data directory that cannot be used: {text}");
     let holder = format!(
@@ -185,7 +185,7 @@ fn a_second_server_on_the_same_data_is_refused() {
 async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
     let mut server = Server::start("journal-gone", "");
     server.client().await.create("/acknowledged", b"", OPEN).await.unwrap();
-    server.signal("KILL");
+    server.signal(Signal::KILL);
     server.wait_for_end(TIMEOUT);
     let elsewhere = server.directory.join("log-disk");
     let settings = format!("dataLogDir={}", elsewhere.display());
@@ -198,7 +198,7 @@ async fn a_server_without_its_journal_does_not_go_back_to_its_snapshot() {
             std::fs::rename(file.path(), elsewhere.join("ringkeeper").join(file.file_name())).unwrap();
         }
     }
-    let mut export = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    let mut export = support::binary();
     let export =
         export.args(["export", "--data-dir"]).args([&server.data, &server.directory.join("apache")]).output().unwrap();
     assert!(String::from_utf8_lossy(&export.stderr).contains("the journal is missing"), "{export:?}");
@@ -212,7 +212,7 @@ fn a_missing_data_directory_is_not_created_where_that_is_forbidden() {
     let (settings, data) = (directory.join("zoo.cfg"), directory.join("unmounted"));
     let text = format!("clientPort={}\ndataDir={}\ndatadir.autocreate=false\n", free_port(), data.display());
     std::fs::write(&settings, text).unwrap();
-    let output = Command::new(env!("CARGO_BIN_EXE_ringkeeper")).arg("serve").arg(&settings).output().unwrap();
+    let output = support::binary().arg("serve").arg(&settings).output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(3), "{text}");
     assert!(text.contains("unmounted does not exist") && !data.exists(), "{text}");

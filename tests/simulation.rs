@@ -1,7 +1,7 @@
 //! Simulation of a standalone server: a fixed set of seeds on every run, and the proof that the checks can fail.
 //!
-//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test --profile
-//! checked --test simulation replay -- --nocapture` repeats one run.
+//! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test
+//! --test simulation replay -- --nocapture` repeats one run.
 
 #[path = "support/seeds.rs"]
 mod seeds;

@@ -11,6 +11,7 @@ use ringkeeper_config::topology::Topology;
 use ringkeeper_config::{Config, ConfigError, EffectiveSetting, LIVE_KEYS, Machine, NoticeLevel, Place, Request};
 use ringkeeper_machines::replica::check_old_purge;
 use ringkeeper_server::{DataDirs, IoBackend, check_directories};
+use ringkeeper_state::journal::NOTE;
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_sys::gssapi::{Acceptor as KerberosAcceptor, use_kerberos_config};
 use rustix::fs::Access;
@@ -113,7 +114,18 @@ impl Findings {
             self.facts.push("the contents of the data are not read here; `ringkeeper inspect` checks them".to_owned());
             let rules = TreeRules { extended_types: config.znode.extended_types_enabled, ..TreeRules::default() };
             let damage = check_old_purge(&DataDirs::new(&journal.data_dir, &journal.data_log_dir), rules);
-            self.warnings.extend(damage.map(|why| format!("the data would count as damaged: {why} [RK2004]")));
+            self.warnings.extend(damage.map(|why| {
+                let mut text = format!("the data would count as damaged: {why} [RK2004]");
+                if why.advice.contains(NOTE) {
+                    let notes = [&journal.data_dir, &journal.data_log_dir]
+                        .map(|dir| format!("{}/ringkeeper/{NOTE}", dir.display()));
+                    text.extend(
+                        shlex::try_join(notes.iter().map(String::as_str))
+                            .map(|notes| format!(". The command: rm -f -- {notes}")),
+                    );
+                }
+                text
+            }));
         }
         let log_dir = Some(&*journal.data_log_dir).filter(|dir| **dir != journal.data_dir);
         for (key, dir) in [

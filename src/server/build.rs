@@ -14,8 +14,9 @@ fn main() {
     println!("cargo::rerun-if-env-changed=RINGKEEPER_DATE");
     // A copy of the sources within somebody else's repository has no commit of its own.
     let ours = git(&["rev-parse", "--show-prefix"]).is_some_and(|place| place == "src/server/");
-    // Cargo says "release" for `checked`, too. Only the folder tells them apart.
-    let for_tests = env::var("OUT_DIR").is_ok_and(|out| out.contains("/checked/build/"));
+    // Cargo says "release" for the profiles of tests, too. Only the folder tells them apart.
+    let for_tests =
+        env::var("OUT_DIR").is_ok_and(|out| out.contains("/checked/build/") || out.contains("/debug/build/"));
     let tell = ours && !for_tests && env::var("PROFILE").is_ok_and(|profile| profile == "release");
     // The log of HEAD changes with every commit, checkout and merge, whatever branch it is on.
     if tell

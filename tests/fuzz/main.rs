@@ -1,6 +1,6 @@
 //! Damaged inputs for everything that reads bytes from outside, on the stable toolchain, from a seed.
 //!
-//! `cargo test --profile checked --test fuzz -- --nocapture [target]`. Each target makes inputs that are valid or nearly so,
+//! `cargo test --test fuzz -- --nocapture [target]`. Each target makes inputs that are valid or nearly so,
 //! and knows what must hold for any input at all; no input may make it panic or take much memory.
 //!
 //! | variable | meaning |

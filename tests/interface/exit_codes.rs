@@ -4,6 +4,8 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt;
 
+use rustix::process::Signal;
+
 use crate::served::{admin_port, ready};
 use crate::support::{Server, free_port, scratch};
 use crate::{TIMEOUT, assert_kept, outcome, ringkeeper};
@@ -114,6 +116,6 @@ fn a_server_ends_with_its_codes() {
     }
     fs::remove_dir_all(data).unwrap();
     assert_kept(&broken);
-    running.signal("TERM");
+    running.signal(Signal::TERM);
     assert_eq!(running.wait_for_end(TIMEOUT).code(), Some(0));
 }

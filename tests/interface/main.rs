@@ -32,6 +32,8 @@ fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
         }
     }
     assert!(!rows.is_empty(), "no release has a list of {list}");
+    rows.sort();
+    rows.dedup();
     rows
 }
 

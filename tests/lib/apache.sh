@@ -12,7 +12,7 @@
 #   upstream/    Apache's own tests of reconfiguration: Java's as source, the C client's as a program
 #
 # Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [browser] [kazoo] [cclient] [csecure] [monitoring]
-#        (no argument: all of these); the other functions below only by name. Exit code 3: it would take root.
+#        (no argument: all of these); the other functions below only by name. Exit code 3: it would take root, or Debian 12.
 set -euo pipefail
 
 CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
@@ -45,13 +45,13 @@ apt_install() {
         dpkg-query -W -f '${Status}' "$package" 2>/dev/null | grep -q '^install ok installed' || missing+=("$package")
     done
     [ ${#missing[@]} -eq 0 ] && return 0
-    type -P apt-get >/dev/null || { say "these packages of Debian 12 are needed: ${missing[*]}"; exit 1; }
+    type -P apt-get >/dev/null || { say "these packages of Debian 12 are needed: ${missing[*]}"; exit 3; }
     may_install || { say "as root: apt-get install --no-install-recommends ${missing[*]}"; exit 3; }
     say "apt-get install ${missing[*]}"
     if ! "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >"$CACHE/apt.log" 2>&1; then
         "${apt[@]}" update >>"$CACHE/apt.log" 2>&1
         "${apt[@]}" install -y --no-install-recommends "${missing[@]}" >>"$CACHE/apt.log" 2>&1 ||
-            { tail -20 "$CACHE/apt.log" >&2; exit 1; }
+            { tail -20 "$CACHE/apt.log" >&2; grep -qs bookworm /etc/os-release && exit 1 || exit 3; }
     fi
 }
 

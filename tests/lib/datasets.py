@@ -1,7 +1,5 @@
 """Named sizes of data for tests. Each is made once, in $RINGKEEPER_CACHE, and copied.
 
-    datasets.py SIZE DATA_DIR       for the Rust fixture
-
     empty   no files
     small   the shape of `real`, with a hundredth of each count
     real    /tables/tN/part-N: 200,000 znodes, grown side by side; /queue: 100,000 children; /values: 100 of 1 MB;
@@ -17,7 +15,6 @@ import itertools
 import random
 import shutil
 import subprocess
-import sys
 from pathlib import Path
 
 import servers
@@ -109,7 +106,3 @@ def copy(size, kind, data):
             draft.rename(folder)
     name = "ringkeeper" if kind == "ringkeeper" else "version-2"
     shutil.copytree(folder / name, data / name)
-
-
-if __name__ == "__main__":
-    copy(sys.argv[1], "ringkeeper", Path(sys.argv[2]))

@@ -1,7 +1,7 @@
-"""Installs what the tests need, builds them and runs them. A step that fails does not stop the others.
+"""Runs the tests that need other programs than `cargo test` does, and installs those programs. A step that fails does not stop the others.
 
-    tests/run quick      format, linters, unit tests, a few simulator seeds; no root, no Java
-    tests/run            also simulation, real servers and an ensemble on loopback, kill -9, kazoo, parity with Apache
+    tests/run quick      format and linters; no root, no Java
+    tests/run            also real ensembles on loopback with Python and Java clients, kill -9, kazoo, parity with Apache
     tests/run system     what needs root: namespaces, containers, a browser, Kerberos, packages
     tests/run nightly    thousands of new seeds, longer faults, the system tests on the `lto` binary; needs root
     tests/run NAME ...   only these steps
@@ -29,21 +29,21 @@ def main() -> int:
     options = parser.parse_intermixed_args()
     if options.jobs < 1:
         parser.error("--jobs must be 1 or more")
-    workspace = cargo.workspace()
-    known = steps.with_tests(workspace.tests)
     if options.list:
         for size in *steps.SIZES, *steps.GROUPS:
-            print(f"{size}:", *(step.name for step in steps.choose(known, [size])))
+            print(f"{size}:", *(step.name for step in steps.choose(steps.STEPS, [size])))
         return 0
     try:
-        chosen = steps.choose(known, options.names or [steps.DEFAULT])
+        chosen = steps.choose(steps.STEPS, options.names or [steps.DEFAULT])
     except LookupError as error:
         parser.error(str(error))
     for ending in signal.SIGTERM, signal.SIGHUP:
         signal.signal(ending, signal.default_int_handler)
+    # An operator's profile would send the commands of the tests to a real ensemble.
+    os.environ.pop("RINGKEEPER_PROFILE", None)
     report = Report(verbose=options.verbose, judges_skips=bool(os.environ.get("CI")))
     try:
-        Run(chosen, workspace.target / "test-logs", report).run(options.jobs, " ".join(["tests/run", *options.names]))
+        Run(chosen, cargo.target_directory() / "test-logs", report).run(options.jobs, " ".join(["tests/run", *options.names]))
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         return 130

@@ -101,7 +101,7 @@ def main(asked: list[str]) -> int:
             continue
         installed = subprocess.run([INSTALLER, f"lint_{name}"]).returncode
         if installed == NEEDS_ROOT:
-            print(f"SKIPPED: linters of {name}: installing them needs root")
+            print(f"SKIPPED: linters of {name}: only root on Debian 12 installs them")
             skipped += 1
             continue
         for check, is_clean in LINTERS[name](files) if installed == 0 else [(f"installing the linters of {name}", False)]:

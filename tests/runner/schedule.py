@@ -13,7 +13,7 @@ from lint import INSTALLER, NEEDS_ROOT
 from outcome import Outcome
 from processes import Processes
 from report import Report, Result
-from steps import QUICK, Step
+from steps import Step
 
 
 class Run:
@@ -56,8 +56,7 @@ class Run:
         tests = {test for step in self.steps for test in step.tests}
         if not tests and not any(step.needs_server for step in self.steps):
             return
-        optimized = any(QUICK not in step.sizes for step in self.steps)
-        self.built = self.compile("build", cargo.build_command(tests, optimized=optimized), again)
+        self.built = self.compile("build", cargo.build_command(tests), again)
         if named := os.environ.get("RINGKEEPER_BIN"):
             self.shipped = cargo.Built(tests={}, programs={"ringkeeper": named})
         elif any(step.on_lto for step in self.steps):
@@ -83,7 +82,7 @@ class Run:
     def hindrance(self, step: Step) -> Outcome | None:
         for part in step.needs:
             if self.installed[part] == NEEDS_ROOT:
-                return outcome.skipped(f"installing what it needs takes root: tests/lib/apache.sh {part}")
+                return outcome.skipped(f"packages are missing that only root on Debian 12 installs: see `tests/lib/apache.sh {part}`")
             if self.installed[part] != 0:
                 return outcome.failed(f"tests/lib/apache.sh {part} has failed")
         if not set(step.tests) <= set(self.built.tests) or (step.needs_server and not self.server(step)):

@@ -1,7 +1,8 @@
-"""The steps of each size of test. tests/README.md tells what they prove."""
+"""The steps of each size of test: all that `cargo test` does not run. tests/README.md tells what they prove."""
 
 import os
 import random
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -43,17 +44,13 @@ def ensemble(name: str, size: str, options: str, needs: str) -> Step:
     return suite(name, size, f"bash tests/ensemble/run.sh --matrix short --parts {options}", f"debian venv jars39 {needs}")
 
 
-def pytest(name: str, size: str, marked: str, needs: str, folder: str = "tests/servers") -> Step:
-    python = f"{os.environ.get('RINGKEEPER_CACHE', os.path.expanduser('~/.cache/ringkeeper'))}/venv/bin/python"
-    return Step(name, [size], [[python, "-m", "pytest", folder, "-m", marked]], needs=["venv", *needs.split()], needs_server=True)
+def pytest(name: str, size: str, words: str, needs: str) -> Step:
+    return Step(name, [size], [[*PYTEST, *shlex.split(words)]], needs=["venv", *needs.split()], needs_server=True)
 
 
-def seeds(variable: str) -> dict[str, str]:
-    return {"RINGKEEPER_SEEDS": os.environ.get(variable, "200")}
-
-
+PYTEST = [f"{os.environ.get('RINGKEEPER_CACHE', os.path.expanduser('~/.cache/ringkeeper'))}/venv/bin/python", "-m", "pytest"]
 LOOM = ["--manifest-path", "tests/loom/Cargo.toml", "--locked", "--target-dir", "target/loom"]
-RUNNER_TESTS = ["python3", "tests/runner/test_runner.py"]
+RUNNER_TESTS = "tests/runner/test_runner.py"
 
 # Steps begin in this order, so the long ones come first.
 STEPS = [
@@ -65,16 +62,17 @@ STEPS = [
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
     suite("shell", SYSTEM, "python3 tests/shell/run.py", "system debian jars39 sasl kerberos pykerberos"),
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
-    pytest("servers-system", SYSTEM, "system", "system debian jars39 chdb installing"),
-    suite("damage", SYSTEM, "python3 tests/ensemble/damage.py", "debian"),
-    suite("sick", SYSTEM, "python3 tests/ensemble/sick.py", "system debian venv jars39"),
-    suite("space", SYSTEM, "python3 tests/ensemble/space.py", "system debian"),
+    pytest("servers-system", SYSTEM, "tests/servers -m system", "system debian jars39 chdb installing"),
+    pytest("damage", SYSTEM, "tests/ensemble/test_damage.py", "debian"),
+    pytest("sick", SYSTEM, "tests/ensemble/test_sick.py -n 3", "system debian jars39"),
+    pytest("space", SYSTEM, "tests/ensemble/test_space.py -n 3", "system debian"),
+    pytest("callers", SYSTEM, "tests/ensemble/test_callers.py", "system debian jars39"),
     ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
     ensemble("epochs", SYSTEM, "epochs", "system"),
     suite("sasl", SYSTEM, "python3 tests/interop/sasl.py", "debian jars39 sasl kerberos pykerberos csecure"),
     suite("kazoo-kerberos", SYSTEM, "python3 tests/interop/kazoo_suite.py --kerberos", "sasl kazoo kerberos pykerberos"),
     suite("tls", SYSTEM, "python3 tests/interop/secure.py", "debian jars39 csecure"),
-    suite("certificates", SYSTEM, "python3 tests/interop/certificates.py", "debian jars39"),
+    pytest("certificates", SYSTEM, "tests/interop/test_certificates.py", "debian jars39"),
     suite("clients", SYSTEM, "python3 tests/interop/clients.py", "debian jars39 cclient"),
     suite("audit", SYSTEM, "python3 tests/interop/audit.py", "debian jars39"),
     Step("loom", [SYSTEM], [["cargo", "test", "--release", *LOOM]]),
@@ -86,67 +84,50 @@ STEPS = [
     Step("rustdoc", [SYSTEM], [cargo.command("doc", "--no-deps", "--document-private-items", "--lib")],
          environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}, must_count=False),
     Step("dependencies", [SYSTEM], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"]),
-    Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*RUNNER_TESTS, "Linters"]],
+    Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*PYTEST, f"{RUNNER_TESTS}::Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"]),
 
     # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
     Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
+                          cargo.command("clippy", "--test", "instructions", "--test", "disk", "--", "-D", "warnings"),
                           ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]], must_count=False),
     ensemble("loopback", DEFAULT, "loopback", ""),
-    Step("cluster", [DEFAULT], tests=["cluster_simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_CLUSTER_SEEDS")),
     suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
-    Step("simulation", [DEFAULT], tests=["simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_SEEDS")),
-    Step("elections", [DEFAULT], tests=["election_simulation"], arguments=["--nocapture"], environment=seeds("RINGKEEPER_CLUSTER_SEEDS")),
+    pytest("servers", DEFAULT, "tests/servers -m 'not system'", "debian jars39"),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
-    suite("packing", DEFAULT, "python3 tests/crash/packing.py", "tools"),
+    pytest("packing", DEFAULT, "tests/crash/test_packing.py", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
-    suite("folders", DEFAULT, "python3 tests/install/folders.py", "tools debian venv"),
-    suite("past", DEFAULT, "python3 tests/ensemble/past.py", "debian venv"),
-    suite("who", DEFAULT, "python3 tests/ensemble/who.py", "debian venv jars39"),
-    *(suite(name, DEFAULT, f"python3 tests/ensemble/{name}.py", "debian venv jars39")
-      for name in ["extensions", "unnoticed", "linearizable"]),
-    pytest("servers", DEFAULT, "not system", "debian jars39"),
-    Step("unit", BOTH, tests=[cargo.UNIT]),
+    pytest("folders", DEFAULT, "tests/install/test_folders.py", "tools debian"),
+    *(pytest(name, DEFAULT, f"tests/ensemble/test_{name}.py", "debian jars39")
+      for name in ["past", "who", "extensions", "unnoticed", "linearizable"]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
-    Step("seeds", [QUICK], tests=["simulation", "cluster_simulation", "election_simulation"], arguments=["no_seed_breaks_a_promise"],
-         environment={"RINGKEEPER_SEEDS": "20"}),
+    replace(pytest("beliefs", DEFAULT, "tests/ensemble/test_beliefs.py", ""), needs_server=False),
     Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]],
          must_count=False),
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell"]),
-    *(Step(test, BOTH, tests=[test]) for test in ["tidy", "links", "library"]),
-    Step("runner", BOTH, [[*RUNNER_TESTS, "Outcomes", "Runs"]]),
+    Step("runner", BOTH, [[*PYTEST, f"{RUNNER_TESTS}::Outcomes", f"{RUNNER_TESTS}::Runs"]], needs=["venv"]),
 ]
 
 NEW_SEED = os.environ.get("RINGKEEPER_FIRST", str(random.randrange(10**6, 10**12)))
 STEPS += [
     replace(suite("rehearsal", NIGHTLY, f"python3 tests/soak/rehearsal --seed {NEW_SEED}",
                   "system debian venv jars39 chdb monitoring installing"), on_lto=True, runs_alone=True),
-    replace(pytest("kernels", NIGHTLY, "", "guest", "tests/kernels"), on_lto=True),
+    replace(pytest("kernels", NIGHTLY, "tests/kernels", "guest"), on_lto=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
-    *(replace(step, name=f"{step.name}-long", sizes=[NIGHTLY], arguments=["no_seed_breaks_a_promise", "--nocapture"],
-              environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
-      for step in STEPS if step.name in ("cluster", "elections", "simulation")),
+    *(Step(f"{name}-long", [NIGHTLY], tests=[test], arguments=["no_seed_breaks_a_promise", "--nocapture"],
+           environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
+      for name, test in [("cluster", "cluster_simulation"), ("simulation", "simulation"), ("elections", "election_simulation")]),
     replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
     *(replace(step, name=f"{step.name}-lto", sizes=[NIGHTLY], on_lto=True)
       for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
     Step("fuzz-long", [NIGHTLY], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
 ]
 
-# These steps run a test in another way, and do not take its place.
-VARIANTS = ("epoll", "seeds", "fuzz-long")
-
 GROUPS = {
     "lint": ["format", "clippy", "rustdoc", "linters", "dependencies"],
-    "interop": ["kazoo", "kazoo-kerberos", "clients", "tls", "audit", "sasl", "server", "secure"],
+    "interop": ["kazoo", "kazoo-kerberos", "clients", "tls", "audit", "sasl"],
 }
-
-
-def with_tests(tests: Sequence[str]) -> list[Step]:
-    """Each Rust test that no step runs becomes a step of the default size."""
-    placed = {test for step in STEPS if step.name not in VARIANTS for test in step.tests}
-    taken = {*SIZES, *GROUPS, *(step.name for step in STEPS)}
-    return STEPS + [Step(f"{test}.rs" if test in taken else test, [DEFAULT], tests=[test]) for test in tests if test not in placed]
 
 
 def choose(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:

@@ -4,9 +4,9 @@ import contextlib
 import io
 import os
 import subprocess
-import sys
 import tempfile
 import time
+import tomllib
 import unittest
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from schedule import Run
 from steps import DEFAULT, NIGHTLY, QUICK, SYSTEM, Step
 
 HERE = Path(__file__).resolve().parent
+GATE = steps.choose(steps.STEPS, [DEFAULT, SYSTEM])
 GOOD = ["echo", "it: 1 passed, 0 failed"]
 
 
@@ -86,7 +87,7 @@ class Runs(InFolder):
     def test_a_step_is_skipped_without_root_and_fails_with_its_install(self):
         code, lines = self.last_lines(Step("one", [], [GOOD], needs=["3"]))
         self.assertEqual((code, lines[-1]), (0, "0 passed, 0 failed, 1 skipped"))
-        self.assertIn("skipped in one: installing what it needs takes root", lines[0])
+        self.assertIn("skipped in one: packages are missing", lines[0])
         code, lines = self.last_lines(Step("one", [], [GOOD], needs=["1"]))
         self.assertEqual((code, lines[-1]), (1, "0 passed, 1 failed, 0 skipped"))
 
@@ -107,19 +108,23 @@ class Runs(InFolder):
             time.sleep(0.1)
         self.fail("the child still holds the pipe")
 
-    def test_a_new_rust_test_runs_without_being_listed(self):
-        known = steps.with_tests(["new", "shell", "disk", "server"])
-        added = {step.name: step.tests for step in steps.choose(known, [DEFAULT]) if step not in steps.STEPS}
-        self.assertEqual(added, {"new": ["new"], "shell.rs": ["shell"], "server": ["server"]})
+    def test_the_gate_runs_each_rust_test_that_cargo_leaves_out(self):
+        manifest = tomllib.loads((HERE / "../../Cargo.toml").read_text())
+        self.assertEqual(manifest["workspace"]["default-members"], [".", *manifest["workspace"]["members"]])
+        left_out = {test["name"] for test in manifest["test"] if test.get("test") is False}
+        self.assertEqual({test for step in GATE if step.name != "epoll" for test in step.tests}, left_out)
+
+    def test_each_file_for_pytest_has_a_step(self):
+        named = {word.partition("::")[0] for step in steps.STEPS for command in step.commands for word in command}
+        files = [path.relative_to(HERE.parents[1]) for path in HERE.parent.rglob("test_*.py")]
+        self.assertEqual([path for path in files if not {str(path), str(path.parent)} & named], [])
 
     def test_continuous_integration_runs_every_step(self):
-        left_out = [step.name for step in steps.STEPS if step not in steps.choose(steps.STEPS, [DEFAULT, SYSTEM, NIGHTLY])]
-        self.assertEqual(left_out, ["seeds"], "only a sample of the simulations belongs to the quick size alone")
+        self.assertEqual(steps.choose(steps.STEPS, [DEFAULT, SYSTEM, NIGHTLY]), steps.STEPS)
 
     def test_the_nightly_size_only_repeats_the_gate(self):
-        known = steps.with_tests(["fuzz"])
-        gate = {step.name for step in steps.choose(known, [DEFAULT, SYSTEM])}
-        self.assertEqual([step.name for step in steps.choose(known, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
+        gate = {"cluster", "simulation", "elections", "fuzz", *(step.name for step in GATE)}
+        self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", "first-command"])
 
     def test_only_a_listed_skip_passes_continuous_integration(self):
@@ -129,7 +134,7 @@ class Runs(InFolder):
             self.assertEqual(self.last_lines(Step(name, [], [["echo", line]]), judges_skips=True)[0], due, line)
 
     def test_the_quick_size_installs_nothing_but_linters(self):
-        self.assertEqual([step.name for step in steps.choose(steps.STEPS, [QUICK]) if step.needs], [])
+        self.assertEqual({part for step in steps.choose(steps.STEPS, [QUICK]) for part in step.needs}, {"venv"})
 
     def test_an_unknown_name_is_refused(self):
         self.assertRaisesRegex(LookupError, "no step lnit", steps.choose, steps.STEPS, ["lint", "lnit"])
@@ -166,10 +171,3 @@ class Linters(InFolder):
             "src/console/assets/api.js": "export const same = (it) => nowhere(it);\n",
             "src/console/assets/new.js": 'import { same } from "./api.js";\n\nsame(document.title);\n',
             "tests/lib/apache.sh": "rm $1\n"}), [])
-
-
-if __name__ == "__main__":
-    result = unittest.main(exit=False).result
-    bad = len(result.failures) + len(result.errors)
-    print(f"runner: {result.testsRun - bad} passed, {bad} failed")
-    sys.exit(bad > 0)

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # README's two commands on a bare machine: a minimal Debian 12 with the Rust toolchain of this one and nothing else.
 #
-#   tests/soak/bare.sh             starts the server, then runs all of tests/run
+#   tests/soak/bare.sh             starts the server, then runs `cargo test` and tests/run
 #   tests/soak/bare.sh STEP...     the same with these steps of tests/run
 #
 # Before the first command it installs what README says in front of it, word for word; what the second one needs is its own affair. Takes the
 # last commit. Small numbers do when only the packages are in question: RINGKEEPER_* variables are handed on, for example
 #
-#   RINGKEEPER_SEEDS=20 RINGKEEPER_CLUSTER_SEEDS=100 RINGKEEPER_FAULT_SECONDS=10 tests/soak/bare.sh
+#   RINGKEEPER_FAULT_SECONDS=10 tests/soak/bare.sh
 #
 # Needs root and debootstrap. The root stays in $RINGKEEPER_BARE (default /var/tmp/ringkeeper-bare) to be looked at, until the next run makes
 # another one; what is built is kept beside it, in $RINGKEEPER_BARE.target.
@@ -54,16 +54,16 @@ within() { # within COMMAND: in the bare root, as somebody who has just logged i
         bash -c "cd /ringkeeper && $1"
 }
 
-profile=${RINGKEEPER_PROFILE:-release}
 install=$(grep -om1 'apt-get install [a-z0-9 -]*' README.md)
 echo "=== $install"
 within "apt-get update -qq && DEBIAN_FRONTEND=noninteractive ${install/install/install -y -qq} >/dev/null"
-echo "=== cargo run --profile $profile -- serve"
-within "cargo build --profile $profile && { cargo run --profile $profile -- serve & } && server=\$! &&
+echo "=== cargo run --release -- serve"
+within "cargo build --release && { cargo run --release -- serve & } && server=\$! &&
     for _ in \$(seq 100); do
         sleep 0.1
         exec 3<>/dev/tcp/127.0.0.1/2181 && printf srvr >&3 && grep Mode: <&3 && kill \$server && wait \$server && exit 0
     done 2>/dev/null; echo 'the server did not start' >&2; exit 1"
+[ $# -gt 0 ] || { echo "=== cargo test"; within "cargo test"; }
 echo "=== tests/run $*"
 within "tests/run $*"
-echo "bare: both commands passed"
+echo "bare: all commands passed"

@@ -6,5 +6,5 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export JVMFLAGS="${JVMFLAGS:-} -Dringkeeper.engine=epoll"
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || steps=(default system)
+[ ${#steps[@]} -gt 0 ] || { cargo test --locked; steps=(default system); }
 exec tests/run "${steps[@]}"

@@ -5,4 +5,9 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cargo build --release --locked --bins --example recorder
-RINGKEEPER_FIGURES=1 RINGKEEPER_BIN=$PWD/target/release/ringkeeper exec bash tests/ensemble/run.sh --seconds 3600 --seed random --znodes 1000000 "$@"
+export RINGKEEPER_FIGURES=1 RINGKEEPER_BIN=$PWD/target/release/ringkeeper
+tests/lib/apache.sh debian venv jars39
+for apache in rk a38; do
+    "${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}/venv/bin/pytest" tests/ensemble/test_callers.py --apache "$apache"
+done
+exec bash tests/ensemble/run.sh --seconds 3600 --seed random --znodes 1000000 "$@"

@@ -4,5 +4,5 @@
 #   tests/soak/figures.sh [STEP ...]   steps of tests/run
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-[ $# -gt 0 ] || set -- default system
+[ $# -gt 0 ] || { RINGKEEPER_FIGURES=1 cargo test --locked --config tests/runner/optimized.toml -- --test-threads 1; set -- default system; }
 RINGKEEPER_FIGURES=1 exec tests/run --jobs 1 "$@"

@@ -11,7 +11,7 @@ for option in level=3 inline-8bit-counters pc-table trace-compares; do
     flags+=" -C llvm-args=-sanitizer-coverage-$option"
 done
 # With --target the flags do not reach build scripts, which have no libFuzzer to link.
-RUSTFLAGS=$flags cargo build --profile checked --locked --example libfuzzer --target host-tuple --target-dir target/fuzz
+RUSTFLAGS=$flags cargo build --config tests/runner/optimized.toml --profile checked --locked --example libfuzzer --target host-tuple --target-dir target/fuzz
 program=target/fuzz/$(rustc --print host-tuple)/checked/examples/libfuzzer
 
 if [ ${#targets[@]} = 0 ]; then

@@ -14,5 +14,5 @@ if [ -z "${RINGKEEPER_BIN:-}" ]; then
     RINGKEEPER_BIN=$PWD/target/release/ringkeeper
 fi
 export RINGKEEPER_OLD_BIN RINGKEEPER_BIN
-RINGKEEPER_OLD_BIN=$first tests/crash/packing.py
+RINGKEEPER_OLD_BIN=$first tests/run packing
 exec tests/soak/upgrade.py "$RINGKEEPER_OLD_BIN" "$RINGKEEPER_BIN" "$@"

@@ -14,6 +14,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Pid, Signal, kill_process};
 use zookeeper_client as zk;
 
 pub static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
@@ -27,21 +28,22 @@ pub fn figure<T>(quiet: T, busy: T) -> T {
 }
 
 /// Says that the running test cannot check what it is for. libtest has no such verdict and captures `eprintln!`, so this writes to the
-/// stream itself; `tests/run` counts these lines.
+/// stream itself; these lines fail continuous integration.
 pub fn skip(reason: &str) {
     let line = format!("\nSKIPPED: {}: {reason}\n", std::thread::current().name().unwrap_or("a test"));
     io::stderr().write_all(line.as_bytes()).expect("stderr takes a line");
 }
 
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
 /// Called in a new process before it becomes a server.
 pub type Limit = fn() -> io::Result<()>;
-
-/// The named sizes of data; tests/lib/datasets.py describes and makes them.
-#[derive(Clone, Copy, Debug)]
-pub enum Size {
-    Small,
-    Real,
-}
 
 /// A running server; killed and cleaned away when dropped.
 pub struct Server {
@@ -61,15 +63,21 @@ impl Server {
         Server::launch_in(directory, data, extra, Command::spawn).listening()
     }
 
-    /// A server with a copy of this data.
-    pub fn start_with(size: Size, name: &str, extra: &str) -> Server {
-        let directory = scratch(name);
-        let (data, mut copy) = (directory.join("data"), Command::new("python3"));
-        copy.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/lib/datasets.py"))
-            .arg(format!("{size:?}").to_lowercase())
-            .arg(&data);
-        assert!(copy.env("RINGKEEPER_BIN", env!("CARGO_BIN_EXE_ringkeeper")).status().expect("Python runs").success());
-        Server::launch_in(directory, data, extra, Command::spawn).listening()
+    /// Three members that are electing a leader. No pause of a busy machine causes another election.
+    pub fn ensemble(name: &str) -> [Server; 3] {
+        let members = [1, 2, 3].map(|id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port())).concat();
+        let admin_ports = [(); 3].map(|()| free_port());
+        let consoles = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", admin_ports[id - 1])).join(",");
+        let settings = format!(
+            "{members}initLimit=120\nsyncLimit=120\nringkeeper.leaderTimeoutMs=60000\nringkeeper.consoleMembers={consoles}"
+        );
+        [1, 2, 3].map(|id| {
+            let directory = scratch(&format!("{name}-{id}"));
+            let data = directory.join("data");
+            std::fs::create_dir(&data).unwrap();
+            std::fs::write(data.join("myid"), id.to_string()).unwrap();
+            Server::launch_at(admin_ports[id - 1], directory, data, &settings, Command::spawn).listening()
+        })
     }
 
     /// A server in a process that `limit` has put under some limit before it began.
@@ -104,7 +112,17 @@ impl Server {
         extra: &str,
         spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
     ) -> Server {
-        let (port, admin) = (free_port(), free_port());
+        Server::launch_at(free_port(), directory, data, extra, spawn)
+    }
+
+    fn launch_at(
+        admin: u16,
+        directory: PathBuf,
+        data: PathBuf,
+        extra: &str,
+        spawn: impl FnOnce(&mut Command) -> io::Result<Child>,
+    ) -> Server {
+        let port = free_port();
         let patience = TIMEOUT.as_millis();
         let settings = format!(
             "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
@@ -171,9 +189,20 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
-    pub fn signal(&self, name: &str) {
-        let pid = self.child.id().to_string();
-        assert!(Command::new("kill").arg(format!("-{name}")).arg(pid).status().unwrap().success());
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).expect("the server is there");
+    }
+
+    /// Asks a four-letter word, and does not read the answer.
+    pub fn call(&self, word: &str) -> TcpStream {
+        let mut link = TcpStream::connect(self.address()).unwrap();
+        link.set_read_timeout(Some(TIMEOUT)).unwrap();
+        link.write_all(word.as_bytes()).unwrap();
+        link
+    }
+
+    pub fn word(&self, word: &str) -> String {
+        io::read_to_string(self.call(word)).unwrap()
     }
 }
 
@@ -217,12 +246,19 @@ pub fn scratch(name: &str) -> PathBuf {
     folder.prefix(&format!("ringkeeper-test-{name}-")).tempdir().unwrap().keep()
 }
 
+/// The program, without the profile of an operator who runs the tests.
+pub fn binary() -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    command.env_remove("RINGKEEPER_PROFILE");
+    command
+}
+
 fn open_log(directory: &Path) -> std::fs::File {
     std::fs::File::options().create(true).append(true).open(directory.join("log")).unwrap()
 }
 
 fn launch(directory: &Path, spawn: impl FnOnce(&mut Command) -> io::Result<Child>) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
+    let mut command = binary();
     command.arg("serve").arg(directory.join("zoo.cfg")).stdin(Stdio::null());
     spawn(command.stdout(open_log(directory)).stderr(open_log(directory))).expect("the binary starts")
 }

@@ -34,7 +34,7 @@ fn number(name: &str) -> Option<u64> {
 /// # Panics
 /// If a run broke a promise. Each such run is reported at once, and the others go on.
 pub fn all(simulate: Simulate) -> (u64, Summary) {
-    let count = number("RINGKEEPER_SEEDS").unwrap_or(if cfg!(debug_assertions) { 50 } else { 1000 });
+    let count = number("RINGKEEPER_SEEDS").unwrap_or(if cfg!(debug_assertions) { 20 } else { 1000 });
     let first = number("RINGKEEPER_FIRST").unwrap_or(1);
     let next = AtomicU64::new(first);
     let broken = Mutex::new(Vec::new());

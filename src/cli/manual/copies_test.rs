@@ -7,7 +7,7 @@ use std::{env, fs};
 
 use super::{pages, reference};
 
-const REWRITE: &str = "RINGKEEPER_REWRITE=1 cargo test --profile checked --bin ringkeeper reference_pages";
+const REWRITE: &str = "RINGKEEPER_REWRITE=1 cargo test --bin ringkeeper reference_pages";
 
 /// The chapters of the codes are written pages already, so the sources only need their contents.
 fn contents_of_codes() -> String {
