@@ -87,6 +87,7 @@ STEPS = [
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*PYTEST, f"{RUNNER_TESTS}::Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"]),
 
+    pytest("servers", DEFAULT, "tests/servers -m 'not system'", "debian jars39"),
     # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
     Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
@@ -94,7 +95,6 @@ STEPS = [
                           ["cargo", "clippy", *LOOM, "--lib", "--tests", "--", "-D", "warnings"]], must_count=False),
     ensemble("loopback", DEFAULT, "loopback", ""),
     suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
-    pytest("servers", DEFAULT, "tests/servers -m 'not system'", "debian jars39"),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
     pytest("packing", DEFAULT, "tests/crash/test_packing.py", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
