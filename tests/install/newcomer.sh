@@ -8,7 +8,8 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 install_packages() {
-    DEBIAN_FRONTEND=noninteractive apt-get install -qqy --no-install-recommends "$@" > /dev/null
+    local install=(env DEBIAN_FRONTEND=noninteractive apt-get install -qqy --no-install-recommends "$@")
+    "${install[@]}" &> /dev/null || { apt-get update -qq && "${install[@]}" > /dev/null; }
 }
 
 serves() {
@@ -30,7 +31,6 @@ serves() {
 }
 
 [ ! -e ringkeeper-data ] || { echo "newcomer.sh: move ./ringkeeper-data away first" >&2; exit 2; }
-apt-get update -qq
 read -ra packages < <(grep -om1 'apt-get install [a-z0-9 -]*' README.md | cut -d ' ' -f 3-)
 install_packages "${packages[@]}"
 serves "$(grep -m1 '^    ' README.md)"
