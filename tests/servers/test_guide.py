@@ -242,6 +242,28 @@ def test_a_leader_stops_when_disconnected_and_stands_again(reader: Reader, name:
     assert first < second < int(one.prints("leading with token "))
 
 
+def test_a_busy_leader_stops_while_its_member_is_paused(reader: Reader) -> None:
+    busy, places = re.subn(r"pass(?= +# Do one)", 'zk.exists_async("/")', (reader.directory / "leader.py").read_text())
+    assert places == 1
+    (reader.directory / "busy.py").write_text(busy)
+    member = reader.members.followers()[0]
+    one = reader.start("busy.py", "one", through=reader.line())
+    one.prints("leading with token ")
+    member.pause()
+    one.prints("stopped leading")
+    member.resume()
+    one.prints("leading with token ")
+
+
+@pytest.mark.parametrize("name", ["follow.py", "Follow.java"])
+def test_a_znode_without_a_value_stops_no_follower(reader: Reader, name: str) -> None:
+    for path in "/config/api", "/services/api/note":
+        reader.zk.create(path, None, makepath=True)
+    follow = reader.start(name)
+    reader.zk.create("/services/api/one", b"api-1:8000")
+    follow.shows(config="default", instances="[api-1:8000]")
+
+
 @pytest.mark.parametrize(("follower", "joiner"), [("follow.py", "Join.java"), ("Follow.java", "join.py")])
 def test_configuration_and_group_are_followed_across_faults(reader: Reader, follower: str, joiner: str) -> None:
     line = reader.line()
