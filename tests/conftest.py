@@ -1,6 +1,7 @@
 """For pytest: the fixture that starts servers, and the lines that tests/run reads."""
 
 import contextlib
+import os
 import re
 import signal
 import subprocess
@@ -22,6 +23,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure():
+    for variable in (servers.REPOSITORY / "tests/lib/operator_variables.txt").read_text().split():
+        os.environ.pop(variable, None)
     # Ends the run as Ctrl-C does, so that servers and mounts are cleaned away.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
@@ -44,7 +47,7 @@ def pytest_pyfunc_call(pyfuncitem):
                           stdout=subprocess.PIPE, stderr=subprocess.STDOUT, preexec_fn=servers.die_with_parent)
     if done.returncode != 0:
         pytest.fail(done.stdout, pytrace=False)
-    if skip := re.search(r"^SKIPPED: \S+: (.*)", done.stdout, re.M):
+    if skip := re.search(r"^SKIPPED: .*?: (.*)", done.stdout, re.M):
         pytest.skip(skip[1])
     return True
 

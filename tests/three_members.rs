@@ -109,7 +109,9 @@ async fn the_shell_knows_a_client_that_has_just_come_to_another_member() {
     let shell = |command: &str, path: &str| {
         let admin = format!("127.0.0.1:{}", members[0].admin_port);
         let words = ["shell", "--server", &members[0].address(), "--admin", &admin, command, path];
-        String::from_utf8(support::binary().args(words).output().unwrap().stdout).unwrap()
+        let output = support::binary().args(words).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
     };
     for (number, member) in members.iter().enumerate() {
         let (client, path) = (member.client().await, format!("/{number}"));

@@ -35,7 +35,7 @@ KINDS |= {kind: kind for kind in servers.TARGETS}
 # For short ticks: a session that must outlive a member's start may ask for a minute instead of twenty ticks.
 LONG_SESSION_MS = 60000
 LONG_SESSIONS = f"maxSessionTimeout={LONG_SESSION_MS}\n"
-# Where no election may happen. Our leader timeout does not follow the tick, so a cluster with this tick gets one of its own.
+# Where no election may happen. Our leader timeout does not follow the tick, so a cluster with this tick, or `calm`, gets its own.
 CALM_TICK = 2000 if FIGURES else 16000
 CALM_LEADER_TIMEOUT = "ringkeeper.leaderTimeoutMs=4000\n"
 _open = set()
@@ -56,12 +56,12 @@ class Cluster:
     member_class = Member
 
     def __init__(self, voters, observers=(), tick=2000, init=10, sync=5, settings="", heap="256m", jvm=(), hurtable=False,
-                 prealloc=1024, apart=False):
+                 prealloc=1024, apart=False, calm=False):
         self.tick, self.sync, self.init = tick, sync, init
         self.heap, self.jvm = heap, list(jvm)
         # Left out when trees are compared node by node: the server's own corner, and what a test finds too big (digests cover it).
         self.not_walked = ("/zookeeper",)
-        if tick == CALM_TICK and not FIGURES and "leaderTimeoutMs" not in settings:
+        if (calm or tick == CALM_TICK) and not FIGURES and "leaderTimeoutMs" not in settings:
             settings = CALM_LEADER_TIMEOUT + settings
         self.settings = (f"tickTime={tick}\ninitLimit={init}\nsyncLimit={sync}\nmaxClientCnxns=0\nadmin.enableServer=false\n"
                          f"4lw.commands.whitelist=*\npreAllocSize={prealloc}\n{settings}")

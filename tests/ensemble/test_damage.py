@@ -72,7 +72,7 @@ class Host(Server):
 
 class Hosts(Ensemble):
     def __init__(self, count: int, settings: str = "") -> None:
-        super().__init__(count, server=Host, tick=2000, settings=settings, prealloc=SEGMENT_KB)
+        super().__init__(count, server=Host, tick=2000, calm=True, settings=settings, prealloc=SEGMENT_KB)
         for host in self.members:
             host.data, host.data_log = host.disk / "data", host.disk / "log"
 

@@ -259,7 +259,7 @@ def test_ours():
 
 def test_beside_apache():
     """Apache's follower applies what the writes have become. Its leader refuses them, and nobody announces them."""
-    with Cluster(["ringkeeper", "ringkeeper", "apache39"], settings="ringkeeper.maxMultiOperations=3000\n") as cluster:
+    with Cluster(["ringkeeper", "ringkeeper", "apache39"], calm=True, settings="ringkeeper.maxMultiOperations=3000\n") as cluster:
         cluster.lead("ringkeeper")
         with cluster[1].connect() as client:
             writes(client, "/writes")

@@ -28,7 +28,7 @@ def digest(login: str) -> str:
 @contextlib.contextmanager
 def running(count: int, settings: str = "") -> Iterator[Cluster]:
     settings = f"ringkeeper.shards=1\nringkeeper.pin=false\nDigestAuthenticationProvider.superDigest={digest('super:secret')}\n{settings}"
-    cluster = Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, settings=settings)
+    cluster = Cluster(["ringkeeper"] * count, tick=500, sync=20, init=20, calm=True, settings=settings)
     for member, port in zip(cluster.members, servers.unused_ports(count), strict=True):
         member.admin = port
         member.settings = f"admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"

@@ -33,7 +33,7 @@ def mount(folder: Path, options: str, failure: type[Exception] = Skipped) -> Non
 @contextlib.contextmanager
 def small(count: int, options: str = "size=16m", settings: str = "", apart: bool = False) -> Iterator[Cluster]:
     """Servers with segments of the default size, on a tmpfs each; on ext4 without options. `apart`: the journal has another."""
-    cluster = Cluster(["ringkeeper"] * count, prealloc=65536, settings="ringkeeper.shards=1\nringkeeper.pin=false\n")
+    cluster = Cluster(["ringkeeper"] * count, prealloc=65536, calm=True, settings="ringkeeper.shards=1\nringkeeper.pin=false\n")
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.close)
         for member in cluster.members:

@@ -114,7 +114,7 @@ def is_closed(client):
 
 def test_beside_apache():
     """Clients stay when Apache wins the election, and are disconnected when its leader dies."""
-    with Cluster(["ringkeeper", "ringkeeper", "apache39"], settings=PATIENT) as cluster:
+    with Cluster(["ringkeeper", "ringkeeper", "apache39"], calm=True, settings=PATIENT) as cluster:
         leader = cluster.lead("ringkeeper")
         survivor = cluster[3 - leader.sid]
         with survivor.connect(LONG_SESSION_MS) as client:

@@ -31,6 +31,8 @@ use generator::Generator;
 use std::cell::RefCell;
 use std::io::Write;
 use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
 
 /// One reader of bytes. `make` invents an input, `run` checks one, with nothing kept from the one before.
@@ -84,8 +86,32 @@ thread_local! {
     static CURRENT: RefCell<Option<Current>> = const { RefCell::new(None) };
 }
 
+/// A panic fails its target even if the code under test catches it.
+static PANICS: AtomicU64 = AtomicU64::new(0);
+
+/// Which targets the arguments of `cargo test` choose.
+fn filter() -> impl Fn(&str) -> bool {
+    let (mut arguments, mut wanted, mut skipped) = (std::env::args().skip(1), Vec::new(), Vec::new());
+    while let Some(argument) = arguments.next() {
+        match &argument[..] {
+            "--skip" => skipped.extend(arguments.next()),
+            "--test-threads" | "--color" | "--format" | "-Z" => drop(arguments.next()),
+            _ if argument.starts_with('-') => skipped.extend(argument.strip_prefix("--skip=").map(str::to_owned)),
+            _ => wanted.push(argument),
+        }
+    }
+    move |name| {
+        let is_in = |parts: &[String]| parts.iter().any(|part| name.contains(part));
+        (wanted.is_empty() || is_in(&wanted)) && !is_in(&skipped)
+    }
+}
+
 fn main() {
-    let wanted: Vec<String> = std::env::args().skip(1).filter(|argument| !argument.starts_with('-')).collect();
+    let is_wanted = filter();
+    let chosen = (1..).zip(&TARGETS).filter(|(_, (target, _))| is_wanted(target.name));
+    if std::env::args().any(|argument| argument == "--list") {
+        return chosen.for_each(|(_, (target, _))| println!("{}: test", target.name));
+    }
     let seconds = variable("RINGKEEPER_FUZZ_SECONDS").map(Duration::from_secs);
     let fresh_seed = || SystemTime::UNIX_EPOCH.elapsed().map_or(1, |since| since.as_nanos() as u64) & 0xffff_ffff;
     let seed = variable("RINGKEEPER_FUZZ_SEED").or_else(|| seconds.map(|_| fresh_seed())).unwrap_or(DEFAULT_SEED);
@@ -96,21 +122,21 @@ fn main() {
     std::panic::set_hook(Box::new(move |panic| {
         standard_hook(panic);
         print_current();
-        std::process::exit(101);
+        PANICS.fetch_add(1, Relaxed);
     }));
-    let (mut targets, mut total) = (0, 0);
-    for (stream, (target, count)) in (1..).zip(&TARGETS) {
-        if !wanted.is_empty() && !wanted.iter().any(|name| target.name.contains(&name[..])) {
-            continue;
-        }
+    let (mut passed, mut failed, mut total) = (0, 0, 0);
+    for (stream, (target, count)) in chosen {
         let budget = seconds.map_or(Budget::Inputs(count * times), Budget::Time);
-        let inputs = fuzz(target, seed, stream, budget, only_case);
+        let inputs = std::panic::catch_unwind(|| fuzz(target, seed, stream, budget, only_case)).unwrap_or(0);
         println!("fuzz {}: {inputs} inputs", target.name);
         let _ = std::io::stdout().flush();
-        targets += 1;
+        *(if PANICS.swap(0, Relaxed) == 0 { &mut passed } else { &mut failed }) += 1;
         total += inputs;
     }
-    println!("fuzz: {targets} passed, 0 failed; {total} inputs");
+    println!("fuzz: {passed} passed, {failed} failed; {total} inputs");
+    if failed > 0 {
+        std::process::exit(101);
+    }
 }
 
 fn fuzz(target: &Target, seed: u64, stream: u64, budget: Budget, only_case: Option<u64>) -> u64 {

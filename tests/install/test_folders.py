@@ -82,7 +82,7 @@ def move(pattern, source, target):
 
 
 def ensemble(count=3, lines=""):
-    made = Ensemble(count, server=Host, tick=500, init=60, sync=30)
+    made = Ensemble(count, server=Host, tick=500, init=60, sync=30, calm=True)
     HOSTS.extend(made.members)
     made.directory.chmod(0o755)
     for host in made.members:

@@ -13,6 +13,7 @@ import argparse
 import os
 import signal
 import sys
+from pathlib import Path
 
 import cargo
 import steps
@@ -39,8 +40,9 @@ def main() -> int:
         parser.error(str(error))
     for ending in signal.SIGTERM, signal.SIGHUP:
         signal.signal(ending, signal.default_int_handler)
-    # An operator's profile would send the commands of the tests to a real ensemble.
-    os.environ.pop("RINGKEEPER_PROFILE", None)
+    # An operator's variables would send the commands of the tests to a real ensemble.
+    for variable in Path("tests/lib/operator_variables.txt").read_text().split():
+        os.environ.pop(variable, None)
     report = Report(verbose=options.verbose, judges_skips=bool(os.environ.get("CI")))
     try:
         Run(chosen, cargo.target_directory() / "test-logs", report).run(options.jobs, " ".join(["tests/run", *options.names]))

@@ -5,7 +5,7 @@ They are built at once and then run directly: `cargo test` would wait for the lo
 
 import json
 import subprocess
-from collections.abc import Collection
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -26,11 +26,9 @@ def command(verb: str, *words: str) -> list[str]:
     return ["cargo", verb, "--profile", "test", "--locked", "--workspace", *words]
 
 
-def build_command(tests: Collection[str]) -> list[str]:
+def build_command(tests: Iterable[str]) -> list[str]:
     """The example makes cargo choose the features that tests need, so that no package is built in two ways."""
-    words = ["--keep-going", "--message-format=json-render-diagnostics", "--bins", "--examples"]
-    if not any(test.endswith("simulation") for test in tests):
-        words += ["--no-default-features"]
+    words = ["--keep-going", "--message-format=json-render-diagnostics", "--bins", "--examples", "--no-default-features"]
     for test in sorted(tests):
         words += ["--test", test]
     return command("build", *words, "--config", "tests/runner/optimized.toml")
@@ -39,6 +37,15 @@ def build_command(tests: Collection[str]) -> list[str]:
 def lto_command() -> list[str]:
     return ["cargo", "build", "--profile", "lto", "--locked", "--no-default-features", "--package", "ringkeeper",
             "--message-format=json-render-diagnostics"]
+
+
+def set_aside(program: Path) -> str:
+    """`cargo test` would replace the program with an unoptimized one."""
+    kept = program.parent / "tested" / program.name
+    kept.parent.mkdir(exist_ok=True)
+    kept.unlink(missing_ok=True)
+    kept.hardlink_to(program)
+    return str(kept)
 
 
 def built(output: str) -> Built:
@@ -50,5 +57,5 @@ def built(output: str) -> Built:
             if target["kind"] == ["test"]:
                 found.tests.setdefault(target["name"], []).append(program)
             else:
-                found.programs[target["name"]] = program
+                found.programs[target["name"]] = set_aside(Path(program))
     return found

@@ -14,13 +14,12 @@ BOTH = (QUICK, DEFAULT)
 
 @dataclass(frozen=True)
 class Step:
-    """Runs `commands`, and the programs of the Rust tests `tests` with `arguments`."""
+    """Runs `commands`, and the programs of the Rust tests `tests`."""
 
     name: str
     sizes: Sequence[str]
     commands: Sequence[Sequence[str]] = ()
     tests: Sequence[str] = ()
-    arguments: Sequence[str] = ()
     environment: Mapping[str, str] = field(default_factory=dict)
     needs: Sequence[str] = ()
     """Parts of tests/lib/apache.sh."""
@@ -115,13 +114,13 @@ STEPS += [
                   "system debian venv jars39 chdb monitoring installing"), on_lto=True, runs_alone=True),
     replace(pytest("kernels", NIGHTLY, "tests/kernels", "guest"), on_lto=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
-    *(Step(f"{name}-long", [NIGHTLY], tests=[test], arguments=["no_seed_breaks_a_promise", "--nocapture"],
+    *(Step(f"{name}-long", [NIGHTLY], [cargo.command("test", "--test", test, "no_seed_breaks_a_promise", "--", "--nocapture")],
            environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
       for name, test in [("cluster", "cluster_simulation"), ("simulation", "simulation"), ("elections", "election_simulation")]),
     replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
     *(replace(step, name=f"{step.name}-lto", sizes=[NIGHTLY], on_lto=True)
       for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
-    Step("fuzz-long", [NIGHTLY], tests=["fuzz"], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
+    Step("fuzz-long", [NIGHTLY], [cargo.command("test", "--test", "fuzz")], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
 ]
 
 GROUPS = {

@@ -53,7 +53,7 @@ def test_a_larger_buffer_counts_once_the_last_apache_member_is_gone(ensemble, le
 
 
 def test_an_apache_observer_that_is_away_keeps_the_limit(ensemble):
-    four = ensemble(3, observers=["apache39"], settings="jute.maxbuffer=16777216\n", tick=500)
+    four = ensemble(3, observers=["apache39"], settings="jute.maxbuffer=16777216\n", tick=500, calm=True)
     wait_for("the leader knows the observer", lambda: "RK4006" in four.leader().words, 30)
     four[4].stop()
     # An ended link counts for syncLimit ticks by itself.

@@ -6,5 +6,6 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 export JVMFLAGS="${JVMFLAGS:-} -Dringkeeper.engine=epoll"
 steps=("$@")
-[ ${#steps[@]} -gt 0 ] || { cargo test --locked; steps=(default system); }
-exec tests/run "${steps[@]}"
+[ ${#steps[@]} -gt 0 ] || { cargo test --locked --no-fail-fast || code=$?; steps=(default system); }
+tests/run "${steps[@]}"
+exit "${code:-0}"

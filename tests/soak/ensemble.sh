@@ -8,6 +8,7 @@ cargo build --release --locked --bins --example recorder
 export RINGKEEPER_FIGURES=1 RINGKEEPER_BIN=$PWD/target/release/ringkeeper
 tests/lib/apache.sh debian venv jars39
 for apache in rk a38; do
-    "${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}/venv/bin/pytest" tests/ensemble/test_callers.py --apache "$apache"
+    "${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}/venv/bin/pytest" tests/ensemble/test_callers.py --apache "$apache" || code=$?
 done
-exec bash tests/ensemble/run.sh --seconds 3600 --seed random --znodes 1000000 "$@"
+bash tests/ensemble/run.sh --seconds 3600 --seed random --znodes 1000000 "$@"
+exit "${code:-0}"

@@ -4,5 +4,10 @@
 #   tests/soak/figures.sh [STEP ...]   steps of tests/run
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-[ $# -gt 0 ] || { RINGKEEPER_FIGURES=1 cargo test --locked --config tests/runner/optimized.toml -- --test-threads 1; set -- default system; }
-RINGKEEPER_FIGURES=1 exec tests/run --jobs 1 "$@"
+export RINGKEEPER_FIGURES=1
+if [ $# -eq 0 ]; then
+    cargo test --locked --no-fail-fast --config tests/runner/optimized.toml -- --test-threads=1 || code=$?
+    set -- default system
+fi
+tests/run --jobs 1 "$@"
+exit "${code:-0}"

@@ -63,14 +63,12 @@ impl Server {
         Server::launch_in(directory, data, extra, Command::spawn).listening()
     }
 
-    /// Three members that are electing a leader. No pause of a busy machine causes another election.
+    /// Three members that are electing a leader.
     pub fn ensemble(name: &str) -> [Server; 3] {
         let members = [1, 2, 3].map(|id| format!("server.{id}=127.0.0.1:{}:{}\n", free_port(), free_port())).concat();
         let admin_ports = [(); 3].map(|()| free_port());
         let consoles = [1, 2, 3].map(|id| format!("{id}=127.0.0.1:{}", admin_ports[id - 1])).join(",");
-        let settings = format!(
-            "{members}initLimit=120\nsyncLimit=120\nringkeeper.leaderTimeoutMs=60000\nringkeeper.consoleMembers={consoles}"
-        );
+        let settings = format!("{members}initLimit=120\nsyncLimit=120\nringkeeper.consoleMembers={consoles}");
         [1, 2, 3].map(|id| {
             let directory = scratch(&format!("{name}-{id}"));
             let data = directory.join("data");
@@ -124,9 +122,11 @@ impl Server {
     ) -> Server {
         let port = free_port();
         let patience = TIMEOUT.as_millis();
+        // A pause of a busy machine must not cause an election.
+        let calm = if extra.contains("syncLimit=") { "ringkeeper.leaderTimeoutMs=60000\n" } else { "" };
         let settings = format!(
             "clientPort={port}\nclientPortAddress=127.0.0.1\nadmin.serverPort={admin}\nadmin.serverAddress=127.0.0.1\n\
-             tickTime=500\nmaxSessionTimeout={patience}\nfsync.warningthresholdms={patience}\ndataDir={}\n{extra}\n",
+             tickTime=500\nmaxSessionTimeout={patience}\nfsync.warningthresholdms={patience}\ndataDir={}\n{calm}{extra}\n",
             data.display()
         );
         std::fs::write(directory.join("zoo.cfg"), settings).unwrap();
@@ -246,10 +246,12 @@ pub fn scratch(name: &str) -> PathBuf {
     folder.prefix(&format!("ringkeeper-test-{name}-")).tempdir().unwrap().keep()
 }
 
-/// The program, without the profile of an operator who runs the tests.
+/// The program, without the profile and login of an operator who runs the tests.
 pub fn binary() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    command.env_remove("RINGKEEPER_PROFILE");
+    for variable in include_str!("../lib/operator_variables.txt").lines() {
+        command.env_remove(variable);
+    }
     command
 }
 

@@ -185,6 +185,17 @@ fn a_client_pings_and_leaves_its_replies_unread() {
             s.wait(1_000)?;
             s.submit(Op::Ping);
         }
-        s.until_promised(&[19], "the session lives", |s| s.ledger.commits.model.session(session).is_some())
+        s.until_promised(&[19], "the session lives", |s| s.ledger.commits.model.session(session).is_some())?;
+        // A whole window at a time: otherwise the simulated network cuts these megabytes into ever smaller pieces.
+        s.within(3_000, 19, |s| {
+            while let Some(link) = s.clients[CLIENT].link.filter(|_| !s.clients[CLIENT].asked.is_empty()) {
+                s.clients[CLIENT].stuck = false;
+                s.at_client(link, &[])?;
+                s.clients[CLIENT].stuck = true;
+                s.wait(5)?;
+            }
+            s.clients[CLIENT].stuck = false;
+            s.request(Op::Ping)
+        })
     });
 }
