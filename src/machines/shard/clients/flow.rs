@@ -73,19 +73,23 @@ impl Clients {
     #[inline]
     pub fn update_reading(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
-        let (may_read, is_reading) = (self.may_read(c), c.is_reading);
-        if c.needs_recount() {
-            self.conns.recount(conn);
-        }
-        if !(may_read && is_reading) {
-            self.pause_or_resume(conn, out);
+        // The usual case calls nothing, and so saves no registers.
+        let is_plain = c.phase == Phase::Live && c.sliced.is_none() && !c.extras.are_used();
+        if !(is_plain && c.is_reading && self.has_room_for_input(c) && !c.needs_recount()) {
+            self.recount_and_update_reading(conn, out);
         }
     }
 
     #[inline(never)]
-    fn pause_or_resume(&mut self, conn: ConnId, out: &mut Effects) {
+    fn recount_and_update_reading(&mut self, conn: ConnId, out: &mut Effects) {
         let Some(c) = self.conns.get(conn) else { return };
         let (may_read, is_reading) = (self.may_read(c), c.is_reading);
+        if c.needs_recount() {
+            self.conns.recount(conn);
+        }
+        if may_read && is_reading {
+            return;
+        }
         if self.wants_input(conn) && !is_reading {
             out.resume.push(conn);
         }
