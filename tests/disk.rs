@@ -226,7 +226,7 @@ fn a_disk_too_small_for_the_journal_is_not_served_from() -> Result<(), NotRun> {
     stream.write_all(b"srvr").unwrap();
     assert!(stream.read(&mut [0]).is_err() && !server.log().contains("serving clients"), "{}", server.log());
     run("mount", &["-o", "remount,size=4m", path(&disk.0)]).expect("a mount of ours can grow");
-    assert!(word(&server, "srvr").contains("Mode: standalone"));
+    assert!(server.word("srvr").contains("Mode: standalone"));
     Ok(())
 }
 
@@ -288,13 +288,6 @@ fn error_of(reply: &[u8]) -> i32 {
     i32::from_be_bytes(reply[12..16].try_into().unwrap())
 }
 
-fn word(server: &Server, word: &str) -> String {
-    let (mut stream, mut said) = (TcpStream::connect(server.address()).unwrap(), String::new());
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.write_all(word.as_bytes()).and_then(|()| stream.read_to_string(&mut said)).expect("the word is answered");
-    said
-}
-
 /// One executor for everything, and a single writer in a quiet moment.
 fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> {
     let disk = Disk::new("hangs")?;
@@ -312,7 +305,7 @@ fn a_disk_that_hangs_delays_only_writes_and_not_the_end() -> Result<(), NotRun> 
             reader.send(&wire::frame(|w| [-2, OpCode::Ping.code()].into_iter().for_each(|it| w.i32(it))));
             assert_eq!(error_of(&reader.reply()), 0);
         }
-        assert!(word(&server, "srvr").contains("Mode: standalone") && word(&server, "mntr").contains("zk_uptime"));
+        assert!(server.word("srvr").contains("Mode: standalone") && server.word("mntr").contains("zk_uptime"));
         if round == 0 {
             drop(frozen);
             assert_eq!(error_of(&writer.reply()), 0);

@@ -6,23 +6,11 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
-use std::time::{Duration, Instant};
 
 use ringkeeper::base::Zxid;
 use ringkeeper::runtime::DataDirs;
 use rustix::process::Signal;
-use support::{OPEN, Server, TIMEOUT, free_port, scratch};
-
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
+use support::{OPEN, Server, TIMEOUT, free_port, scratch, wait_for};
 
 /// Whether the metrics at this port have the line. The replica's executor is asked for them.
 fn shows(port: u16, line: &str) -> bool {
@@ -46,7 +34,7 @@ fn ensemble() -> Vec<(Server, u16)> {
         (Server::launch_on(&data, &format!("reread-{id}"), &(settings + &lines)), admin)
     };
     let mut members: Vec<_> = (1..=3).map(launch).collect();
-    until("all serve", || members.iter().all(|(_, admin)| shows(*admin, "ringkeeper_has_leader 1")).then_some(()));
+    wait_for("all serve", || members.iter().all(|(_, admin)| shows(*admin, "ringkeeper_has_leader 1")).then_some(()));
     members.sort_by_cached_key(|(_, admin)| !shows(*admin, "ringkeeper_is_leader 1"));
     members
 }
@@ -60,24 +48,24 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     let epoch = client.create("/before", b"", OPEN).await.unwrap().0.czxid >> 32;
     others.iter().for_each(|(other, _)| other.signal(Signal::STOP));
     let unanswered = client.create(LOST, b"", OPEN);
-    until("the leader logs it", || {
+    wait_for("the leader logs it", || {
         let journal = dirs.segments().ok()?.into_iter().filter_map(|it| fs::read(dirs.segment_path(it)).ok());
         journal.into_iter().find(|bytes| bytes.windows(LOST.len()).any(|it| it == LOST.as_bytes()))
     });
     old.signal(Signal::STOP);
     others.iter_mut().for_each(|(other, _)| _ = other.child.kill().and_then(|()| other.child.wait()).unwrap());
     others.iter_mut().for_each(|(other, _)| other.launch());
-    until("the others serve", || others.iter().all(|it| shows(it.1, "ringkeeper_has_leader 1")).then_some(()));
+    wait_for("the others serve", || others.iter().all(|it| shows(it.1, "ringkeeper_has_leader 1")).then_some(()));
 
     // Whoever reads this snapshot waits for its writer.
     let pipe = dirs.snapshot_path(Zxid(7));
     rustix::fs::mkfifoat(rustix::fs::CWD, &pipe, rustix::fs::Mode::RWXU).unwrap();
     old.signal(Signal::CONT);
-    let writer = until("it reads", || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&pipe).ok());
-    until("it answers", || shows(*admin, "ringkeeper_has_leader 0").then_some(()));
+    let writer = wait_for("it reads", || File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&pipe).ok());
+    wait_for("it answers", || shows(*admin, "ringkeeper_has_leader 0").then_some(()));
     fs::remove_file(pipe).unwrap();
     drop(writer);
-    until("it follows", || shows(*admin, "ringkeeper_has_leader 1").then_some(()));
+    wait_for("it follows", || shows(*admin, "ringkeeper_has_leader 1").then_some(()));
     // The proposal is cut off. A client that is still connected gets its write in a later epoch.
     let created = unanswered.await.ok().map(|(stat, _)| stat);
     let found = old.client().await.check_stat(LOST).await.unwrap();

@@ -7,13 +7,12 @@ import signal
 import subprocess
 import tempfile
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import Cluster
+from desk import http
 from disk import mount_small
 from member import Member, expect, wait_for
 
@@ -37,8 +36,9 @@ def small(count: int, options: str = "size=16m", settings: str = "", apart: bool
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.close)
         for member in cluster.members:
-            member.admin = servers.unused_ports(1)[0]
-            member.settings = f"{settings}admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={member.admin}\n"
+            [port] = servers.unused_ports(1)
+            member.admin = f"127.0.0.1:{port}"
+            member.settings = f"{settings}admin.enableServer=true\nadmin.serverAddress=127.0.0.1\nadmin.serverPort={port}\n"
             member.data.mkdir()
             if options:
                 mount(member.data, options)
@@ -57,15 +57,6 @@ def small(count: int, options: str = "size=16m", settings: str = "", apart: bool
         except Exception:
             cluster.report()
             raise
-
-
-def http(member: Member, path: str, body: bytes | None = None) -> tuple[int, bytes]:
-    request = urllib.request.Request(f"http://127.0.0.1:{member.admin}{path}", body, {"Authorization": "ip"})
-    try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=120) as answer:
-            return answer.status, answer.read()
-    except urllib.error.HTTPError as refusal:
-        return refusal.code, refusal.read()
 
 
 def gauge(member: Member, name: str) -> int:

@@ -34,12 +34,19 @@ pub fn skip(reason: &str) {
     io::stderr().write_all(line.as_bytes()).expect("stderr takes a line");
 }
 
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TIMEOUT;
-    while !is_so() {
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
         assert!(Instant::now() < deadline, "not within {TIMEOUT:?}: {what}");
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(Duration::from_millis(10));
     }
+}
+
+pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
+    wait_for(what, || is_so().then_some(()));
 }
 
 /// Called in a new process before it becomes a server.
