@@ -43,6 +43,11 @@ pub struct Client {
     pub(crate) handshakes_overlap: bool,
     awaits_welcome: bool,
     pub received: u64,
+    /// When it has last sent and read anything, in microseconds.
+    pub sent_at: u64,
+    pub read_at: u64,
+    /// The first write that its last connection has left unanswered.
+    pub in_doubt: Option<Op>,
 }
 
 /// The result of the bytes that a client has read.
@@ -76,6 +81,9 @@ impl Client {
             handshakes_overlap: false,
             awaits_welcome: false,
             received: 0,
+            sent_at: 0,
+            read_at: 0,
+            in_doubt: None,
         }
     }
 
@@ -100,7 +108,8 @@ impl Client {
     pub fn down(&mut self) {
         self.state = ClientState::Down;
         self.link = None;
-        self.asked.clear();
+        let is_retried = |op: &Op| matches!(op, Op::Create { .. } | Op::Delete { .. } | Op::SetData { .. });
+        self.in_doubt = self.asked.drain(..).map(|(_, op)| op).find(is_retried).or(self.in_doubt.take());
         self.inbox.clear();
     }
 

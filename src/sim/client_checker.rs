@@ -91,6 +91,8 @@ pub struct ClientChecker {
     /// Bytes at the front of the shard's output that have been checked.
     pub checked_bytes: usize,
     partial: Vec<u8>,
+    /// What the shard had applied when it began the present frame. A lent reply takes several turns.
+    frame_began: i64,
     watches: Watches,
     /// The watches have seen all changes up to this zxid.
     position: i64,
@@ -129,6 +131,7 @@ impl ClientChecker {
             hostile,
             checked_bytes: 0,
             partial: Vec::new(),
+            frame_began: 0,
             watches: Watches::default(),
             position: 0,
             expected: VecDeque::new(),
@@ -149,6 +152,9 @@ impl ClientChecker {
         if self.hostile {
             return Ok(());
         }
+        if self.partial.is_empty() {
+            self.frame_began = context.applied.0;
+        }
         self.partial.extend_from_slice(bytes);
         let mut buffer = std::mem::take(&mut self.partial);
         let mut at = 0;
@@ -157,6 +163,7 @@ impl ClientChecker {
             let length = usize::try_from(length).map_err(|_| format!("a frame of {length} bytes"))?;
             let Some(payload) = buffer.get(at + 4..at + 4 + length) else { break };
             self.on_frame(payload, context)?;
+            self.frame_began = context.applied.0;
             at += 4 + length;
         }
         buffer.drain(..at);
@@ -167,7 +174,7 @@ impl ClientChecker {
     /// Checks the output after a call into the shard: it must contain all events of the transactions that the shard has
     /// applied. A long list is written in several turns, and events of this time come behind it.
     pub fn on_turn(&mut self, context: &ServerContext<'_>) -> Result<(), Failure> {
-        let awaits_list = self.asked.front().is_some_and(|asked| is_list(&asked.op));
+        let awaits_list = self.asked.front().is_some_and(|asked| is_list(&asked.op)) || !self.partial.is_empty();
         if self.phase == ConnPhase::Live && !self.hostile && !awaits_list {
             self.advance(context.model, context.applied.1);
             if let Some((zxid, event)) = self.expected.front() {
@@ -379,7 +386,7 @@ impl ClientChecker {
     ) -> Result<(), Failure> {
         let (op, zxid) = (&asked.op, reply.zxid);
         // A long list shows the moment of its request. `floor_here` limits how old it may be.
-        if zxid < context.applied.0 && !is_list(op) {
+        if zxid < self.frame_began && !is_list(op) {
             return Err(broken!([2], "read at {zxid:#x} by a shard at {:#x}", context.applied.0));
         }
         if self.is_linearizable && zxid < asked.floor && *op != Op::WhoAmI {

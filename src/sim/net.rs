@@ -29,6 +29,8 @@ pub struct Link {
     pub closing: bool,
     /// No more bytes arrive in either direction, and neither end knows.
     pub severed: bool,
+    /// The same for the bytes of the client alone.
+    pub is_mute: bool,
     /// The answer to a connection without a client.
     pub collected: Vec<u8>,
     pub word: Option<&'static str>,
@@ -49,6 +51,7 @@ impl Link {
             at_client: true,
             closing: false,
             severed: false,
+            is_mute: false,
             collected: Vec::new(),
             word: None,
             arrives_at_server: 0,

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::codec::succession::Home;
 
-use crate::{Election, ElectionEffect, Leader, LeaderEffect};
+use crate::sessions::Ability;
+use crate::{Election, ElectionEffect, Leader, LeaderEffect, Learner};
 
 #[doc(hidden)]
 impl Election {
@@ -19,7 +20,18 @@ impl Election {
 }
 
 #[doc(hidden)]
+impl Learner {
+    pub fn leader_lacks_leases(&self) -> bool {
+        self.leader_ability() == Ability::PlainZab
+    }
+}
+
+#[doc(hidden)]
 impl Leader {
+    pub fn set_keeper_voters(&mut self, voters: BTreeSet<ServerId>) {
+        voters.into_iter().for_each(|id| self.peers.note(id, Ability::LogsMoves));
+    }
+
     pub fn has_back(&self, servers: &BTreeSet<ServerId>) -> bool {
         self.are_all_synced(servers)
     }

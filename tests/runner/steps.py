@@ -120,6 +120,8 @@ STEPS += [
     replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
     *(replace(step, name=f"{step.name}-lto", sizes=[NIGHTLY], on_lto=True)
       for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
+    Step("models-long", [NIGHTLY], [cargo.command("test", "--lib", "sessions::models", "--", "--nocapture")],
+         environment={"RINGKEEPER_LARGE_MODELS": "1"}),
     Step("fuzz-long", [NIGHTLY], [cargo.command("test", "--test", "fuzz")], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
 ]
 

@@ -71,7 +71,7 @@ impl Wire {
             let is_lease =
                 packet.kind == PacketKind::Revalidate && packet.data.as_ref().is_some_and(|it| it.starts_with(&[0; 8]));
             let is_ping = packet.kind == PacketKind::Ping && (heard.epoch <= 0 || packet.zxid.epoch() <= heard.epoch);
-            let is_news = !is_lease && !is_ping;
+            let is_news = !is_lease && !is_ping && packet.kind != ringkeeper_wire::codec::touches::TOUCHES;
             if is_news {
                 let (kind, item) = text(&packet);
                 said.push(Saying::Packet { kind, item, packet });

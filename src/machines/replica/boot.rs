@@ -35,7 +35,7 @@ pub fn boot_with(media: &dyn BootMedia, settings: &AllSettings, seed: u64, now: 
     let mut booted = boot(media, settings.base.clone(), seed, now)?;
     booted.replica.take_live_settings(settings);
     if let Some(member) = &mut booted.replica.member {
-        member.election_hold.hold_ms = settings.election_hold_ms;
+        member.hold_ms = settings.election_hold_ms;
         member.apache_limits = settings.apache_limits;
         member.false_alarms.configured_ms = settings.leader_timeout_ms;
     }

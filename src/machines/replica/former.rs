@@ -19,7 +19,7 @@ impl Replica {
     }
 
     pub fn hold_clients_for(&mut self, hold_ms: u64) {
-        self.member.iter_mut().for_each(|member| member.election_hold.hold_ms = hold_ms);
+        self.member.iter_mut().for_each(|member| member.hold_ms = hold_ms);
     }
 
     pub fn snapshot_by_bytes(&mut self, is_on: bool) {

@@ -9,6 +9,7 @@ use ringkeeper_wire::base::{Now, Perms, ShardId, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 
 use super::handlers::ChangeHandler;
+use super::liveness::is_quiet;
 use super::{Effects, mark_dirty};
 
 /// Kept between events, so that an event allocates nothing.
@@ -85,6 +86,9 @@ impl ChangeHandler<'_> {
             };
             if !may_read {
                 continue;
+            }
+            if is_quiet(c, now.mono) {
+                self.liveness.withhold_event(c);
             }
             // Events of changes after the list began come behind the list.
             let output = c.output_behind_reply();

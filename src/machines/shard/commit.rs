@@ -7,11 +7,12 @@ use ringkeeper_state::tree::{PREFETCHED, Znode};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Writer, reply};
+use ringkeeper_wire::marks::mark;
 
 use super::announced::AWAITS_KEEPER_WORD;
 use super::conn::{Phase, Replies};
 use super::keeper_writes::write_keeper_reply;
-use super::liveness::needs_lease_check;
+use super::liveness::{is_quiet, needs_lease_check};
 use super::queue::{Form, Submitted};
 use super::serve::RequestMeta;
 use super::{Effects, Shard};
@@ -68,7 +69,9 @@ impl Shard {
         let conn = answer.to.conn;
         self.clients.budget.begin_visit();
         let open = self.clients.conns.get(conn).filter(|c| c.phase != Phase::Closing);
-        let Some((phase, is_check_due)) = open.map(|c| (c.phase, needs_lease_check(c, now.mono))) else {
+        let Some((phase, is_check_due, is_late)) =
+            open.map(|c| (c.phase, needs_lease_check(c, now.mono), is_quiet(c, now.mono)))
+        else {
             if answer.to == Origin::barrier(self.settings.shard) {
                 self.on_barrier(&answer.kind, now, out);
             } else if matches!(answer.kind, AnswerKind::Reply { .. }) {
@@ -77,6 +80,10 @@ impl Shard {
             return;
         };
         match (&answer.kind, phase) {
+            (AnswerKind::Reply { .. }, Phase::Live)
+                if is_late
+                    && mark("a late reply touches the session")
+                    && self.liveness.end_quiet(&mut self.clients, conn, now, out) => {}
             (AnswerKind::Reply { .. }, Phase::Live)
                 if is_check_due && self.liveness.enforce_lease(&mut self.clients, conn, now, out) => {}
             (AnswerKind::Granted { timeout_ms, .. }, Phase::Connecting { .. })

@@ -61,7 +61,8 @@ pub struct Conn {
     pub phase: Phase,
     /// The connection is in `Effects::dirty`, and the driver has not taken its output yet.
     pub is_dirty: bool,
-    /// The driver gets no output until the lease is renewed. `is_dirty` is set meanwhile, so that it hears of none.
+    /// The driver gets no output until the lease is renewed, or a quiet client is heard.
+    /// `is_dirty` is set meanwhile, so that it hears of none.
     pub is_withheld: bool,
     /// The last result of `Clients::may_read`. If false, the driver at most reads ahead.
     pub is_reading: bool,
@@ -254,7 +255,7 @@ impl Conn {
             sliced: None,
             queue: RequestQueue::default(),
             last_active: now.mono,
-            touch_slot: TouchSlot::default(),
+            touch_slot: TouchSlot::new(now.mono),
             lease: None,
             extras: Extras::default(),
             stats: ConnStats::new(now.wall),

@@ -95,14 +95,15 @@ pub(super) struct ChangeHandler<'a> {
     pub clients: &'a mut Clients,
     pub counters: &'a mut Counters,
     pub events: &'a mut EventBuffers,
+    pub liveness: &'a mut Liveness,
 }
 
 impl ChangeHandler<'_> {
     /// As [`ReadHandler::reborrow`].
     #[inline(always)]
     pub fn reborrow(&mut self) -> ChangeHandler<'_> {
-        let ChangeHandler { settings, committed, clients, counters, events } = self;
-        ChangeHandler { settings, committed, clients, counters, events }
+        let ChangeHandler { settings, committed, clients, counters, events, liveness } = self;
+        ChangeHandler { settings, committed, clients, counters, events, liveness }
     }
 
     #[inline(always)]
@@ -145,7 +146,7 @@ impl Shard {
 
     #[inline(always)]
     pub(super) fn changes(&mut self) -> ChangeHandler<'_> {
-        let Shard { settings, committed, clients, counters, events, .. } = self;
-        ChangeHandler { settings, committed, clients, counters, events }
+        let Shard { settings, committed, clients, counters, events, liveness, .. } = self;
+        ChangeHandler { settings, committed, clients, counters, events, liveness }
     }
 }

@@ -13,7 +13,7 @@ use super::barrier::Reads;
 use super::conn::{Phase, Replies};
 use super::counters::count_op;
 use super::handlers::HandshakeHandler;
-use super::liveness::ConnLease;
+use super::liveness::{ConnLease, TouchSlot, is_quiet};
 use super::throttle::TokenBucket;
 use super::{Effects, Settings, budget, mark_dirty};
 
@@ -108,6 +108,7 @@ impl HandshakeHandler<'_> {
             }
         }
         c.phase = Phase::Connecting { old_client };
+        c.touch_slot = TouchSlot::new(now.mono);
         c.lease = self.liveness.lease.map(|_| ConnLease::new(now.mono));
         // The session is not used before it is granted. But if the connection ends, the replica must learn which
         // session it wanted.
@@ -163,6 +164,9 @@ impl HandshakeHandler<'_> {
         c.replies = Replies::Replicated;
         let latency_ms = now.mono.millis_since(c.last_active);
         c.last_active = now.mono;
+        if is_quiet(c, now.mono) {
+            self.liveness.touch(c, now.mono);
+        }
         self.counters.stats.sent += 1;
         c.stats.sent += 1;
         if is_new {

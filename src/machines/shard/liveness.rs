@@ -7,13 +7,16 @@
 //! When a lease ends for lack of a quorum, the connection's output is withheld at first. To the client that looks like a
 //! paused server. A new lease releases the output. Otherwise the connection is closed while a third of the session's
 //! timeout is left for finding another member.
+//!
+//! A library takes any packet for a sign that it is connected. So a *quiet* client, whose ping is overdue, gets no watch
+//! event until it is heard again, and a reply to it touches its session. That holds on a standalone server too.
 
 use ringkeeper_state::mail::{Lease, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId};
 use ringkeeper_wire::marks::mark;
 
 use super::clients::Clients;
-use super::conn::{Conn, Phase};
+use super::conn::{Conn, Phase, Replies};
 use super::{Close, Effects, Settings, Shard, mark_dirty};
 
 /// A lease that was not renewed for so long is stale. While it is fresh, a silent client's connection ends with its
@@ -30,30 +33,31 @@ pub struct Liveness {
     touches: Touches,
     /// How many clients were turned away since the last tick.
     turned_away: u64,
-    /// The connections whose output waits for a new lease. Some may have been closed.
+    /// The connections with a lease whose output is withheld. Some may have been closed.
     withheld: Vec<ConnId>,
     /// Without a tick by then, this shard has been paused.
     tick_due: Instant,
 }
 
 /// The sessions that were touched since the last report to the replica, and when.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Touches {
     sessions: Vec<(SessionId, Instant)>,
-    /// The number of the report. No report has the number 0.
-    report: u32,
 }
 
-/// A connection's index in [`Touches`], valid while the report has this number.
-#[derive(Clone, Copy, Debug, Default)]
+/// A connection's last touch.
+#[derive(Clone, Copy, Debug)]
 pub struct TouchSlot {
-    report: u32,
+    /// Its index in [`Touches`], unless that has been reported since.
     index: u32,
+    /// In units of 1,024 microseconds. It wraps after twice the longest timeout.
+    at: u32,
 }
 
-impl Default for Touches {
-    fn default() -> Touches {
-        Touches { sessions: Vec::new(), report: 1 }
+impl TouchSlot {
+    #[inline]
+    pub fn new(now: Instant) -> TouchSlot {
+        TouchSlot { index: u32::MAX, at: (now.0 >> 10) as u32 }
     }
 }
 
@@ -61,10 +65,11 @@ impl Touches {
     /// Records a sign of life of this connection's client (parity SE-11).
     #[inline]
     pub fn touch(&mut self, c: &mut Conn, lease: &Option<Lease>, now: Instant) {
-        if c.touch_slot.report == self.report {
-            self.sessions[c.touch_slot.index as usize].1 = now;
+        c.touch_slot.at = TouchSlot::new(now).at;
+        if let Some((_, at)) = self.sessions.get_mut(c.touch_slot.index as usize).filter(|it| it.0 == c.session) {
+            *at = now;
         } else {
-            c.touch_slot = TouchSlot { report: self.report, index: self.sessions.len() as u32 };
+            c.touch_slot.index = self.sessions.len() as u32;
             self.sessions.push((c.session, now));
             if let (Some(conn_lease), Some(lease)) = (&mut c.lease, lease) {
                 conn_lease.touch(lease, now);
@@ -74,7 +79,6 @@ impl Touches {
 
     /// Returns the report, and begins the next one.
     fn take(&mut self) -> Vec<(SessionId, Instant)> {
-        self.report = self.report.checked_add(1).unwrap_or(1);
         std::mem::take(&mut self.sessions)
     }
 }
@@ -136,6 +140,12 @@ fn withhold(c: &mut Conn, withheld: &mut Vec<ConnId>) -> bool {
     c.is_withheld
 }
 
+#[inline]
+pub fn is_quiet(c: &Conn, now: Instant) -> bool {
+    let silent = TouchSlot::new(now).at.wrapping_sub(c.touch_slot.at).cast_signed();
+    Lease::is_quiet(i64::from(silent) << 10, c.timeout_ms)
+}
+
 /// Whether the connection needs [`Liveness::enforce_lease`] before it is served.
 #[inline]
 pub fn needs_lease_check(c: &Conn, now: Instant) -> bool {
@@ -181,13 +191,13 @@ impl Liveness {
     /// If the lease has expired, withholds the output or closes the connection. Returns whether it has closed it.
     #[cold]
     pub(super) fn enforce_lease(&mut self, clients: &mut Clients, conn: ConnId, now: Now, out: &mut Effects) -> bool {
-        let (Some(lease), Some(c)) = (&self.lease, clients.conns.get_mut(conn)) else { return false };
-        let Some(conn_lease) = &mut c.lease else { return false };
+        let Some(c) = clients.conns.get_mut(conn) else { return false };
+        let (Some(lease), Some(conn_lease)) = (&self.lease, &mut c.lease) else {
+            self.release(c, now.mono, out);
+            return false;
+        };
         if !conn_lease.is_expired(lease, c.timeout_ms, now.mono) {
-            if std::mem::take(&mut c.is_withheld) {
-                c.is_dirty = false;
-                mark_dirty(c, out);
-            }
+            self.release(c, now.mono, out);
             return false;
         }
         if now.mono < conn_lease.waits_until(lease, c.timeout_ms) && withhold(c, &mut self.withheld) {
@@ -196,6 +206,37 @@ impl Liveness {
         let has_output = c.has_unsent();
         self.end_lease(clients, conn, has_output, now, out);
         true
+    }
+
+    /// The lease allows withheld output to leave.
+    fn release(&mut self, c: &mut Conn, now: Instant, out: &mut Effects) {
+        if !c.is_withheld || is_quiet(c, now) && c.replies == Replies::None {
+            return;
+        }
+        if is_quiet(c, now) {
+            self.touch(c, now);
+        }
+        (c.is_withheld, c.is_dirty) = (false, false);
+        mark_dirty(c, out);
+    }
+
+    /// A quiet client is about to get an event.
+    #[cold]
+    pub(super) fn withhold_event(&mut self, c: &mut Conn) {
+        if !c.is_withheld && !c.has_unsent() && mark("a quiet client gets no event") {
+            (c.is_withheld, c.is_dirty) = (true, true);
+            self.withheld.extend(c.lease.is_some().then_some(c.id));
+        }
+    }
+
+    /// A quiet client is heard, or is about to get an answer. Returns whether the lease has closed the connection.
+    #[cold]
+    pub(super) fn end_quiet(&mut self, clients: &mut Clients, conn: ConnId, now: Now, out: &mut Effects) -> bool {
+        // A session that may have expired gets no touch.
+        self.enforce_lease(clients, conn, now, out) || {
+            clients.conns.get_mut(conn).into_iter().for_each(|c| self.touch(c, now.mono));
+            self.enforce_lease(clients, conn, now, out)
+        }
     }
 
     pub(super) fn is_expired(&self, c: &mut Conn, now: Instant) -> bool {

@@ -174,6 +174,7 @@ impl Shard {
         c.stats.bytes = c.stats.bytes.wrapping_add(bytes.len() as u64);
         self.counters.metrics.count_by(Counter::BytesReceivedCount, bytes.len() as u64);
         self.clients.budget.begin_visit();
+        let is_withheld = c.is_withheld;
         if !c.is_reading && c.reads_ahead() {
             self.keep_read_ahead(conn, bytes, last_active, now);
         } else if let Some(wide) = c.extras.wide() {
@@ -191,6 +192,9 @@ impl Shard {
         } else {
             c.input.extend_from_slice(bytes);
             self.resume_input(conn, now, out);
+        }
+        if is_withheld {
+            self.liveness.end_quiet(&mut self.clients, conn, now, out);
         }
         self.clients.end_visit(conn);
         self.reads().enforce_memory_limit(now, out);

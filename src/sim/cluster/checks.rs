@@ -145,6 +145,8 @@ impl<M: Machine> Cluster<M> {
     /// A leader proposes a new transaction.
     pub(super) fn check_proposal(&mut self, leader: usize, body: &[u8]) -> Result<(), Failure> {
         let entry = txn::decode(body).map_err(|error| error.to_string())?;
+        let since = self.ledger.reigns.get(&Epoch::of(entry.header.zxid)).map_or(0, |reign| reign.since);
+        self.check_not_abandoned(leader, (entry.header.session.0, entry.header.cxid.0), since)?;
         if let Txn::Reconfig { .. } = entry.txn {
             self.note(|| format!("member {leader} proposes a list at {}", entry.header.zxid));
             self.target_fault(leader);
@@ -166,7 +168,6 @@ impl<M: Machine> Cluster<M> {
             if self.network.is_troubled() {
                 self.expiry.fault_until(self.now);
             }
-            let since = self.ledger.reigns.get(&Epoch::of(entry.header.zxid)).map_or(0, |reign| reign.since);
             self.expiry.check_expiry(session, leader, since.max(self.members[leader].since), self.now)?;
         }
         Ok(())

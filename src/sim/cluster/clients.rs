@@ -39,6 +39,7 @@ impl<M: Machine> Cluster<M> {
                     self.leave(number);
                 }
             }
+            ClientState::Up if self.plan.is_library(number) && !self.liveness.is_on() => self.act_as_library(number)?,
             ClientState::Up => pause = self.act_up(number, pause)?,
         }
         self.schedule_in(pause, WorldEvent::Act { client: number });
@@ -48,7 +49,7 @@ impl<M: Machine> Cluster<M> {
     fn act_up(&mut self, number: usize, pause: u64) -> Result<u64, Failure> {
         let timeout_us = self.clients[number].timeout_ms as u64 * 1000;
         let connection = self.clients[number].link.and_then(|link| self.connections.get(&link));
-        let severed = connection.is_none_or(|connection| connection.link.severed);
+        let severed = connection.is_none_or(|connection| connection.link.severed || connection.link.is_mute);
         let client = &mut self.clients[number];
         if client.closing && !self.liveness.is_on() {
             return Ok(pause);
@@ -191,6 +192,9 @@ impl<M: Machine> Cluster<M> {
         let mut checker = ClientChecker::new(shard as u16, conn, hello, address, client.is_none());
         checker.committed_at_hello = self.ledger.committed();
         let is_secure = client.is_some() && self.plan.secure && self.rng.chance(500);
+        if client.is_some() && !is_secure {
+            server.shards[shard].allow_lending(conn);
+        }
         let tls = is_secure.then(Box::default);
         let (link, belief) = (Link::new(client, checker), Belief::new(self.now));
         self.connections.insert(id, Connection { member, link, belief, partial: Vec::new(), touches: false, tls });
@@ -200,6 +204,7 @@ impl<M: Machine> Cluster<M> {
     /// Sends requests, and tells the checker about them.
     pub(super) fn ask(&mut self, number: usize, ops: Vec<Op>) {
         let Some(id) = self.clients[number].link else { return };
+        self.clients[number].sent_at = self.now;
         let mut bytes = Vec::new();
         let is_steady = self.plan.is_steady(number);
         for op in ops.into_iter().filter(|op| !(is_steady && workload::ends_connection(op))) {
@@ -232,7 +237,7 @@ impl<M: Machine> Cluster<M> {
 
     pub(super) fn send(&mut self, id: u64, bytes: Vec<u8>) {
         let Some(Connection { link, tls, .. }) = self.connections.get_mut(&id) else { return };
-        if link.severed || !link.at_client {
+        if link.severed || link.is_mute || !link.at_client {
             return;
         }
         let bytes = match tls {
@@ -382,6 +387,9 @@ impl<M: Machine> Cluster<M> {
             Some(tls) => tls.reach_client(&bytes),
             None => (bytes, Vec::new()),
         };
+        if !bytes.is_empty() {
+            client.read_at = self.now;
+        }
         match client.read(&bytes) {
             ReadOutcome::Nothing | ReadOutcome::Granted => {}
             ReadOutcome::Refused | ReadOutcome::Closed => {

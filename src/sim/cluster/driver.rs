@@ -406,6 +406,7 @@ impl<M: Machine> Cluster<M> {
         let queue = &mut server.to_replica[shard].queue;
         let take = if all { queue.len() } else { queue.len().min(1) };
         let mut mail: Vec<_> = queue.drain(..take).collect();
+        mail.iter().for_each(|mail| server.serving.submissions.on_mail(mail, self.now));
         mail.retain(|mail| !self.answer_barrier_at_once(member, mail));
         if mail.is_empty() {
             return Ok(());

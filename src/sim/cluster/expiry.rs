@@ -1,5 +1,6 @@
 //! Checks session expiry in an ensemble. A session may expire only when its whole timeout has passed since its last
-//! touch reached the leader, and since the leader's epoch began (invariant 19).
+//! touch reached the leader. A silence that began under an earlier leader counts from the last request that was
+//! answered (invariant 19).
 
 use std::collections::BTreeMap;
 
@@ -15,6 +16,8 @@ pub struct Heard {
     pub by_server: Option<(usize, u64)>,
     /// `timeout_ms` at that request.
     requested_with_ms: i32,
+    /// When the last request was sent that has been answered.
+    answered: u64,
     /// When each leader last received a touch, directly or from a learner. A deposed leader may not know yet that it
     /// is, and has only the earlier touches.
     by_leader: BTreeMap<usize, u64>,
@@ -61,6 +64,10 @@ impl ExpiryChecker {
         if let Some(timeout_ms) = timeout_ms {
             touch.told.insert(member, (now, timeout_ms));
         }
+    }
+
+    pub fn on_answered(&mut self, session: i64, asked_at: u64) {
+        self.sessions.entry(session).and_modify(|touch| touch.answered = touch.answered.max(asked_at));
     }
 
     /// A leader makes a local session global. It has kept no timeout that it was told while it did not know the session.
@@ -142,7 +149,9 @@ impl ExpiryChecker {
         // Without a fault, all members are connected to their leader.
         let passed_on = |at: u64| at > self.last_fault && at + self.grace_us < now;
         let by_server = touch.by_server.filter(|(_, at)| passed_on(*at)).map_or(0, |(_, at)| at);
-        let least = since.max(by_leader).max(by_server);
+        // The answer of a member that has gone silent is good for three quarters of a timeout (rule E4).
+        let inherited = since.min(touch.answered.saturating_sub(timeout_us / 4));
+        let least = by_server.max(if by_leader >= since { by_leader } else { 0 }).max(inherited);
         if now < least + timeout_us {
             return Err(broken!(
                 [19],
@@ -166,7 +175,8 @@ mod tests {
         let mut checker = ExpiryChecker::default();
         checker.on_timeout_granted(7, 1000);
         assert!(checker.check_expiry(7, 0, 0, 1_000_000).is_ok());
-        assert!(checker.check_expiry(7, 0, 500_000, 1_000_000).is_err(), "a new leader begins from the start");
+        checker.on_answered(7, 400_000);
+        assert!(checker.check_expiry(7, 0, 500_000, 1_000_000).is_err(), "an earlier leader has answered");
         checker.on_leader(7, 0, None, 900_000);
         assert!(checker.check_expiry(7, 0, 0, 1_000_000).is_err());
         assert!(checker.check_expiry(7, 1, 0, 1_000_000).is_ok(), "another leader did not hear it");
@@ -211,6 +221,7 @@ mod tests {
     fn a_leader_goes_by_the_connections_it_can_know_of() {
         let mut checker = ExpiryChecker::default();
         checker.on_timeout_granted(7, 1000);
+        checker.on_answered(7, 900_000);
         checker.on_hello(7, 1, 50, 910_000);
         checker.on_hello(7, 2, 1000, 920_000);
         assert!(checker.check_expiry(7, 1, 900_000, 990_000).is_ok(), "it knows of no other connection");

@@ -103,7 +103,7 @@ impl<M: Machine> Cluster<M> {
             Vec::new()
         };
         let links = self.put_requests_in_flight(Some(reign.member))?;
-        let (killed_at, resets) = (self.now, self.reset_counts());
+        let (killed_at, snapshots) = (self.now, self.snapshot_counts());
         self.stop_member(reign.member, stop);
         self.unblock(&cut);
         let down = self.rng.between(1_000, 250_000);
@@ -123,7 +123,7 @@ impl<M: Machine> Cluster<M> {
         let sync_ms = self.plan.sync_limit * self.plan.tick_ms as u32;
         let is_plain = sync_ms >= 800 && self.plan.leader_serves && self.plan.epoch_txns_max == u32::MAX;
         if is_quick && is_next && is_plain && cut.is_empty() {
-            self.must_have_kept(&links, &resets, killed_at)?;
+            self.must_have_kept(&links, &snapshots, killed_at)?;
         }
         Ok(())
     }
@@ -181,20 +181,15 @@ impl<M: Machine> Cluster<M> {
         Ok(links)
     }
 
-    fn reset_counts(&self) -> Vec<Option<u64>> {
-        self.members.iter().map(|member| Some(member.server.as_ref()?.serving.reset_count)).collect()
+    fn snapshot_counts(&self) -> Vec<u64> {
+        self.members.iter().map(|member| member.snapshots_received).collect()
     }
 
-    fn must_have_kept(
-        &mut self,
-        links: &[(u64, usize)],
-        resets: &[Option<u64>],
-        killed_at: u64,
-    ) -> Result<(), Failure> {
-        let now = self.reset_counts();
+    fn must_have_kept(&mut self, links: &[(u64, usize)], snapshots: &[u64], killed_at: u64) -> Result<(), Failure> {
+        let now = self.snapshot_counts();
         for &(id, member) in links {
-            if now[member] != resets[member] {
-                continue; // Its lineage was cut, or replaced.
+            if now[member] != snapshots[member] {
+                continue; // A snapshot does not show what has become of its requests.
             }
             if self.connections.get(&id).is_none_or(|it| !it.link.at_server || it.link.closing) {
                 return Err(broken!([57], "member {member} has not kept link {id} through the election"));

@@ -119,7 +119,7 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner flaps.
+    /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner or each leader flaps.
     pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), Failure> {
         let away = self.liveness.away.iter().fold(self.without_lineage(), |all, member| all | 1 << member);
         let Some(member) = self.pick_learner().filter(|it| self.can_spare(*it, away) && !self.plan.hostile_peers)
@@ -128,17 +128,42 @@ impl<M: Machine> Cluster<M> {
         };
         let ticks = 35 + 2 + if self.plan.has_observer_masters() { self.plan.sync_limit } else { 0 };
         let (hiccup, within_ms) = (*self.rng.pick(&HICCUPS), u64::from(ticks) * self.plan.tick_ms as u64 + 2_000);
+        let across_epochs_us = (42 * self.plan.tick_ms as u64 + 3_000).max(within_ms) * 1000;
+        if self.rng.chance(500) && self.present().into_iter().all(|it| self.can_spare(it, away)) {
+            return self.must_expire_across_elections(across_epochs_us, |s, leader| {
+                s.disturb(hiccup, &[leader], 600_000);
+                s.run_until(s.now + 700_000)
+            });
+        }
         self.must_expire_in_time(hiccup, member, within_ms * 1000)
     }
 
-    /// All clients are dead. Their sessions must end so long after that, or after the last election.
+    /// All clients are dead, and one leader after the other is upset. Their sessions must end when a quorum has worked
+    /// for so long.
+    pub(super) fn must_expire_across_elections(
+        &mut self,
+        within_us: u64,
+        upset: impl Fn(&mut Self, usize) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        for worked_us in (1..).map(|seconds| seconds * 1_000_000) {
+            self.must_follow(Epoch::ZERO, self.plan.election_us())?;
+            self.run_until(self.now + 1_000_000)?;
+            let Some((session, _)) = self.ledger.commits.model.sessions_at(i64::MAX).next() else { break };
+            if worked_us > within_us {
+                return Err(broken!([63], "session {session:#x} outlives its client by {worked_us} us with a quorum"));
+            }
+            upset(self, self.ledger.reigns.values().next_back().map_or(0, |reign| reign.member))?;
+        }
+        Ok(())
+    }
+
+    /// All clients are dead, and a learner flaps. Their sessions must end so long after that.
     pub(super) fn must_expire_in_time(&mut self, hiccup: Hiccup, member: usize, within_us: u64) -> Result<(), Failure> {
         let died = self.now;
         for step in 0.. {
             let Some((session, _)) = self.ledger.commits.model.sessions_at(i64::MAX).next() else { break };
-            let silent_us =
-                self.now - self.ledger.reigns.values().next_back().map_or(died, |reign| reign.since.max(died));
-            if silent_us > within_us || self.now > died + 3 * within_us {
+            let silent_us = self.now - died;
+            if silent_us > within_us {
                 return Err(broken!(
                     [63],
                     "with one {hiccup:?} of member {member} after the other, session {session:#x} outlives its client by {silent_us} us"

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::machine::Machine;
+use super::member::DRIFT_PER_MILLE;
 use super::world::{Cluster, Connection};
 use crate::client_checker::ClientChecker;
 use crate::commit::Expired;
@@ -28,27 +29,35 @@ impl Expiries {
     }
 }
 
-/// A client library considers itself connected until it has had no answer for two thirds of its timeout.
+/// A client library considers itself connected until it has had no packet for two thirds of its timeout.
 #[derive(Debug)]
 pub struct Belief {
     /// When the last request was sent that has been answered, or the handshake.
     answered: u64,
-    /// The longest time from one such request to the next.
-    gap_us: u64,
+    /// When a reply or an event was last free to leave.
+    told: u64,
+    /// Output has waited for the client, whose stall is no fault of the server.
+    has_backlog: bool,
 }
 
 impl Belief {
     pub fn new(now: u64) -> Belief {
-        Belief { answered: now, gap_us: 0 }
+        Belief { answered: now, told: now, has_backlog: false }
     }
 
-    pub fn on_answer(&mut self, asked_at: u64) {
-        self.gap_us = self.gap_us.max(asked_at.saturating_sub(self.answered));
+    /// The shard has output that it does not withhold.
+    pub fn on_output(&mut self, asked_at: u64, now: u64) {
         self.answered = self.answered.max(asked_at);
+        self.told = if std::mem::replace(&mut self.has_backlog, true) { self.told.max(asked_at) } else { now };
     }
 
+    pub fn on_drained(&mut self) {
+        self.has_backlog = false;
+    }
+
+    /// The client's clock may drift as the members' do.
     fn holds(&self, timeout_ms: i32, now: u64) -> bool {
-        self.gap_us.max(now - self.answered) < timeout_ms as u64 * 2000 / 3
+        now - self.told < timeout_ms as u64 * (666 - 2 * DRIFT_PER_MILLE)
     }
 }
 

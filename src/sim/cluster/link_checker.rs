@@ -175,7 +175,8 @@ impl PeerLinkChecker {
                 return Ok(ended);
             }
             PING if self.phase >= SyncPhase::Promised => {}
-            REVALIDATE | SYNC | PREPARE | HOMES | super::packets::NOTES if self.phase == SyncPhase::Live => {}
+            REVALIDATE | SYNC | PREPARE | HOMES | super::packets::NOTES | super::packets::TOUCHES
+                if self.phase == SyncPhase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {
                 return Err(broken!([28], "it comes in phase {:?}", self.phase));
@@ -217,14 +218,24 @@ impl PeerLinkChecker {
     }
 
     /// The learner sends bytes.
-    pub fn on_learner(&mut self, bytes: &[u8], learner: &Standing, ledger: &mut Ledger) -> Result<(), Failure> {
+    /// Returns the session and xid of each forwarded request.
+    pub fn on_learner(
+        &mut self,
+        bytes: &[u8],
+        learner: &Standing,
+        ledger: &mut Ledger,
+    ) -> Result<Vec<(i64, i32)>, Failure> {
+        let mut requests = Vec::new();
         self.from_learner.push(bytes);
         while let Some(packet) = self.from_learner.next() {
             self.check_learner_packet(&packet, learner, ledger).map_err(|why| {
                 why.context(format!("packet {} of {:#x} from learner {learner:?}", packet.kind, packet.zxid))
             })?;
+            if let Some((session, rest)) = packet.body().split_first_chunk().filter(|_| packet.kind == REQUEST) {
+                requests.extend(rest.first_chunk().map(|xid| (i64::from_be_bytes(*session), i32::from_be_bytes(*xid))));
+            }
         }
-        Ok(())
+        Ok(requests)
     }
 
     fn check_learner_packet(
@@ -294,6 +305,7 @@ impl PeerLinkChecker {
             }
             PING | REQUEST | REVALIDATE | PREPARE | super::packets::ASK_FOR_NOTES if self.phase >= SyncPhase::Taken => {
             }
+            super::packets::TOUCHES if self.phase == SyncPhase::Live => {}
             FOLLOWER_INFO | OBSERVER_INFO | ACK_EPOCH | ACK | PING | REQUEST | REVALIDATE => {
                 return Err(broken!([28], "it comes in phase {:?}", self.phase));
             }

@@ -21,6 +21,7 @@
 //!
 //! Does not know: the protocol's machines. Packets are read by a decoder of its own.
 
+mod abandoned;
 mod admission;
 mod boot;
 mod checks;
@@ -43,6 +44,7 @@ mod imports;
 mod lasting_faults;
 mod leases;
 mod ledger;
+mod libraries;
 mod link_checker;
 mod liveness;
 mod machine;

@@ -150,14 +150,18 @@ fn check_reach(files: &dyn Files, reach: Reach, due: Option<Zxid>) -> Result<(),
 
 impl<M: Machine> Cluster<M> {
     /// Otherwise the member may give up its past to make room.
-    fn has_always_had_room(&self, member: usize) -> bool {
-        (self.members[member].filled_until, self.plan.disk_bytes, self.plan.disk_files) == (0, None, None)
+    fn has_ample_room(&self, member: usize) -> bool {
+        // A member measures its disk only now and then.
+        let (filled_until, volume) = (self.members[member].filled_until, self.room(member).volumes[0]);
+        (filled_until == 0 || self.now > filled_until.saturating_add(3_000_000))
+            && volume.free > 3 * volume.own + 4 * self.plan.segment_bytes
+            && volume.free_files > 16
             && !(self.past.seen_full.contains(&member) && mark("a cleared disk may still seem full"))
     }
 
     /// What a driver does before the disk effects of a new lineage.
     pub(super) fn keep_past(&mut self, member: usize, effects: &[DiskEffect]) {
-        let has_room = self.has_always_had_room(member);
+        let has_room = self.has_ample_room(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
         let Some(succession) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_succession()) else {
             return;
@@ -201,7 +205,7 @@ impl<M: Machine> Cluster<M> {
         if self.options.sabotage.is_some_and(|it| it != Sabotage::PastShowsProposals) {
             return Ok(());
         }
-        let has_room = self.has_always_had_room(member);
+        let has_room = self.has_ample_room(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
         let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
         replica.spare_history(past.spares_within.is_some() || self.options.seed.is_multiple_of(8));

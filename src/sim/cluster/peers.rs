@@ -155,7 +155,9 @@ impl<M: Machine> Cluster<M> {
         {
             let learner = wire.ends[0].member;
             if side == 0 {
-                wire.checker.on_learner(bytes, &standing, &mut self.ledger)?;
+                for request in wire.checker.on_learner(bytes, &standing, &mut self.ledger)? {
+                    self.check_not_abandoned(member, request, self.now)?;
+                }
             } else {
                 let news = wire.checker.on_leader(bytes, &standing, self.now, &mut self.ledger)?;
                 for body in news.proposed {

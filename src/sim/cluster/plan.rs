@@ -234,6 +234,16 @@ impl Plan {
         self.only_elections && !client.is_multiple_of(3)
     }
 
+    /// Whether this client behaves as a real library does; see `libraries.rs`.
+    pub(super) fn is_library(&self, client: usize) -> bool {
+        !self.only_elections && client % 3 == 2
+    }
+
+    /// Whether disks and wires have room for values that are long enough to be lent.
+    pub(super) fn has_long_values(&self) -> bool {
+        self.disk_bytes.is_none() && self.segment_bytes >= 512 << 10 && self.wire_bytes_max > 1 << 20
+    }
+
     /// A run with short ticks and large disks.
     fn draw_short_ticks(rng: &mut Rng) -> Plan {
         Plan {

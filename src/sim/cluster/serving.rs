@@ -4,6 +4,7 @@
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_state::mail::{Service, ToShard};
 
+use super::abandoned::Submissions;
 use super::machine::Machine;
 use super::member::Server;
 use super::world::Cluster;
@@ -19,8 +20,7 @@ pub struct Serving {
     pub(super) told: Vec<i64>,
     /// All clients are accepted.
     pub everybody: bool,
-    /// How often a shard was given another lineage.
-    pub reset_count: u64,
+    pub submissions: Submissions,
     /// How long each member was silent, in microseconds, on any wire between leader and learner.
     silent_us: Vec<u64>,
     last_tick: u64,
@@ -34,7 +34,7 @@ impl Serving {
         Serving {
             told: vec![zxid; shard_count],
             everybody: false,
-            reset_count: 0,
+            submissions: Submissions::default(),
             silent_us,
             last_tick: now,
             led: false,
@@ -55,7 +55,7 @@ impl<M: Machine> Cluster<M> {
             ToShard::Batch(entries) => {
                 serving.told[shard] = entries.last().map_or(serving.told[shard], |entry| entry.zxid.0);
             }
-            ToShard::Reset(past) => (serving.told[shard], serving.reset_count) = (past.zxid.0, serving.reset_count + 1),
+            ToShard::Reset(past) => serving.told[shard] = past.zxid.0,
             ToShard::Serve(service) => {
                 serving.everybody = *service == Service::Everybody;
                 // A follower that waits for the others' synchronization need not send anything. Silence counts from

@@ -14,7 +14,7 @@ use super::member::{Member, Stop};
 use super::world::{Cluster, Connection, MemberEvent, WorldEvent};
 use crate::client_checker::{ConnPhase, ServerContext};
 use crate::failure::{Failure, broken};
-use crate::net::pieces;
+use crate::net::{WINDOW_BYTES, pieces};
 
 impl Connection {
     fn is_at(&self, member: usize, shard: usize) -> bool {
@@ -206,6 +206,7 @@ impl<M: Machine> Cluster<M> {
                 (link.checker.conn, |why: Failure| why.context(format!("link {id} at member {member}")));
             let (output, is_withheld) = output_of(&mut server.shards[shard], conn);
             let (checked_bytes, has_output) = (link.checker.checked_bytes, !output.is_empty());
+            let (replies, events) = (link.checker.replies, link.checker.events);
             if output.len() > checked_bytes {
                 if !dirty.contains(&(conn.slot, conn.generation)) && checked_bytes == 0 && !is_withheld {
                     return Err(format!("link {id}: output that nobody was told of").into());
@@ -215,7 +216,6 @@ impl<M: Machine> Cluster<M> {
                 }
                 let was_handshake = matches!(link.checker.phase, ConnPhase::Handshake(_));
                 let fresh = output[checked_bytes..].to_vec();
-                let (replies, events) = (link.checker.replies, link.checker.events);
                 let verdict = link.checker.on_output(&fresh, &mut context);
                 summary.replies += link.checker.replies - replies;
                 summary.events += link.checker.events - events;
@@ -234,7 +234,11 @@ impl<M: Machine> Cluster<M> {
                 }
             }
             if has_output && !is_withheld {
-                belief.on_answer(link.checker.answered);
+                belief.on_output(link.checker.answered, *now);
+                expiry.on_answered(link.checker.session, link.checker.answered);
+                if link.checker.replies > replies {
+                    standalone_expiry.on_read(link.checker.session, *now); // A late reply touches the session.
+                }
                 expiries.check_answer(&link.checker, belief).map_err(on_link)?;
             }
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
@@ -259,7 +263,7 @@ impl<M: Machine> Cluster<M> {
     /// Sends the output that fits into the client's window. Then closes the connection, if the shard has asked for it
     /// and no output is left.
     pub(super) fn flush(&mut self, id: u64) -> Result<(), Failure> {
-        let Some(Connection { member, link, tls, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
+        let Some(Connection { member, link, tls, belief, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
         let member = *member;
         let Some(server) = self.members[member].server.as_mut().filter(|_| link.at_server) else { return Ok(()) };
         let (shard, conn) = (usize::from(link.checker.shard), link.checker.conn);
@@ -281,6 +285,18 @@ impl<M: Machine> Cluster<M> {
                 self.scheduled_count += 1;
                 self.queue.insert((at, self.scheduled_count), WorldEvent::AtClient { link: id, bytes });
             }
+        }
+        let is_lending = server.shards[shard].is_lending(conn);
+        if empty && !is_lending {
+            belief.on_drained();
+        }
+        if empty && is_lending && !link.closing {
+            // A window at a time. The checker reads the output, so the lent bytes pass through there.
+            return if link.unread > 0 {
+                Ok(())
+            } else {
+                self.shard_turn(member, shard, |machine, now, out| borrow(machine, conn, now, out))
+            };
         }
         if link.closing && empty {
             return self.hang_up(id);
@@ -329,6 +345,13 @@ impl<M: Machine> Cluster<M> {
         }
         self.connections.retain(|_, connection| connection.link.at_client || connection.link.at_server);
     }
+}
+
+fn borrow(machine: &mut Shard, conn: ConnId, now: Now, out: &mut shard::Effects) {
+    let piece = Vec::from_iter(machine.lent(conn, 0).iter().flat_map(|slice| slice.iter().copied()).take(WINDOW_BYTES));
+    machine.output(conn).extend_from_slice(&piece);
+    machine.on_lent_sent(conn, piece.len() - usize::from(!mark("a lent reply is sent")), now);
+    out.dirty.push(conn);
 }
 
 /// The sabotage: swaps each notification with the reply behind it.

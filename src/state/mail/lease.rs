@@ -1,8 +1,8 @@
 //! For how long a member's shard may serve a client: no longer than the client's session is sure to live.
 //!
 //! The present leader ends a session no sooner than a timeout after the last touch that it was told of. A later leader
-//! does so no sooner than a timeout after its own beginning, which is after the last moment at which a quorum followed
-//! this one. That holds for Apache's leaders, too, so a lease needs nobody's help to end in time.
+//! that cannot rule out later touches waits for a timeout after the last moment at which a quorum followed this one. That
+//! holds for Apache's leaders, too, so a lease needs nobody's help to end in time (`zab/sessions.md`).
 
 use ringkeeper_wire::base::{Instant, limits};
 
@@ -33,6 +33,13 @@ impl Lease {
     #[doc(hidden)]
     pub fn window(led: Instant, timeout_ms: i32) -> Instant {
         Lease::life(led, timeout_ms / 3).max(Lease::life(led, timeout_ms).min(led.plus_ms(limits::LEASE_FLOOR_MS)))
+    }
+
+    /// Whether a client that has been silent for so long would trust a watch event for longer than its session lives.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_quiet(silent_us: i64, timeout_ms: i32) -> bool {
+        silent_us * 3 > i64::from(timeout_ms) * 1000
     }
 }
 

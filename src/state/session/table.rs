@@ -266,6 +266,16 @@ impl SessionTable {
         }
     }
 
+    /// Makes a live session the next one to expire.
+    #[doc(hidden)]
+    pub fn expire_next(&mut self, id: SessionId) {
+        if let Some(deadline) = self.sessions.get_mut(&id).and_then(|session| session.deadline.as_mut()) {
+            let old = std::mem::replace(deadline, Deadline::MIN);
+            self.leave_bucket(id, Some(old));
+            self.buckets.entry(Deadline::MIN).or_default().insert(id);
+        }
+    }
+
     /// Forgets every session.
     pub fn clear(&mut self) {
         self.sessions.clear();

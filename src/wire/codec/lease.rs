@@ -30,6 +30,8 @@ pub struct Terms {
     pub awaits_moves: bool,
     /// In an answer: a learner may return to this epoch with its clients.
     pub takes_back: bool,
+    /// In a question: the learner keeps a record of touches (`touches.rs`). In an answer: the leader relays its own.
+    pub shares_touches: bool,
 }
 
 const QUESTION_BYTES: usize = 12;
@@ -37,6 +39,11 @@ const ANSWER_BYTES: usize = 9;
 /// The age and two flags come before the stamp, the other flags behind it.
 const HEAD_BYTES: usize = 6;
 const FLAGS: usize = 5;
+
+/// Session ids follow the flags, so `shares_touches` takes the place of a flag of the other direction.
+fn place_of_sharing(usual_bytes: usize) -> usize {
+    if usual_bytes == QUESTION_BYTES { 4 } else { 3 }
+}
 
 impl Terms {
     pub fn question(self) -> Packet {
@@ -70,10 +77,10 @@ impl Terms {
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
-        data.extend(
-            [self.logs_moves, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.takes_back]
-                .map(u8::from),
-        );
+        let mut flags =
+            [self.logs_moves, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.takes_back];
+        flags[place_of_sharing(usual.len())] = self.shares_touches;
+        data.extend(flags.map(u8::from));
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -90,8 +97,9 @@ impl Terms {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
         let (Stamp { identity, .. }, flags) = Stamp::cut(r.rest());
-        let [logs_moves, has_keeper_writes, asks_to_lead, awaits_moves, takes_back]: [bool; FLAGS] =
-            std::array::from_fn(|at| flags.get(at) == Some(&1));
+        let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
+        let shares_touches = std::mem::take(&mut flags[place_of_sharing(usual)]);
+        let [logs_moves, has_keeper_writes, asks_to_lead, awaits_moves, takes_back] = flags;
         Some(Terms {
             age_ms,
             is_mixed,
@@ -102,6 +110,7 @@ impl Terms {
             asks_to_lead,
             awaits_moves,
             takes_back,
+            shares_touches,
         })
     }
 }
@@ -112,7 +121,8 @@ mod tests {
 
     #[test]
     fn others_read_a_question_about_a_session_that_does_not_exist() {
-        let terms = Terms { age_ms: 70, is_mixed: true, has_keeper_writes: true, ..Terms::default() };
+        let terms =
+            Terms { age_ms: 70, is_mixed: true, has_keeper_writes: true, shares_touches: true, ..Terms::default() };
         let (question, answer) = (terms.question().data.unwrap(), terms.answer().data.unwrap());
         assert_eq!((Terms::of_question(&question), Terms::of_answer(&answer)), (Some(terms), Some(terms)));
         assert_eq!(Revalidate::decode(&question).unwrap().session, SessionId::NONE);

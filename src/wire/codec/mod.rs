@@ -19,6 +19,7 @@ pub mod reply;
 pub mod request;
 pub mod stamp;
 pub mod succession;
+pub mod touches;
 pub mod txn;
 pub mod vote;
 pub mod wide;

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!   follower  -> leader      ACK of UPTODATE, data MARK        "I know these packets"
-//!   leader    -> successor   PREPARE                           "forward nothing new"
-//!   successor -> leader      PREPARE                           "all that I have forwarded is answered"
+//!   leader    -> successor   PREPARE                           "you are to lead next"
+//!   successor -> leader      PREPARE                           "I can"
 //!   leader    -> successor   HOMES, any number                 where the client of each session is
 //!   leader    -> learners    PING of the next epoch, data: the successor's id
 //! ```

@@ -2,15 +2,17 @@
 //! learners are served on that (`mail::Lease`). A leader that loses its quorum abdicates, so that the learners that
 //! still reach it are free to vote.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, Leader, LeaderEffect};
 use crate::learners::{LearnerFault, LearnerLink, LinkStage};
+use crate::sessions::{Ability, Peers};
 
 /// A ringkeeper follower that is silent for longer does not count for the quorum. It sends several times as often.
 const SILENCE_MS_MAX: u64 = 250;
@@ -43,8 +45,7 @@ pub(super) struct QuorumLease {
     timeout_ms: u64,
     /// A member of an earlier epoch that knows no leases may be serving clients.
     is_after_mixed: bool,
-    /// The voters that could order Keeper's writes when they were last seen.
-    keeper_voters: BTreeSet<ServerId>,
+    relays_touches: bool,
     /// The learner that has asked to lead.
     candidate: Option<ServerId>,
 }
@@ -96,32 +97,43 @@ impl Leader {
         self.lease.is_after_mixed || self.learners.are_mixed()
     }
 
-    /// Takes over what an earlier leader has said: these voters can order Keeper's writes.
+    /// Takes over what the owner knows of the other members.
     #[doc(hidden)]
-    pub fn set_keeper_voters(&mut self, voters: BTreeSet<ServerId>) {
-        self.lease.keeper_voters = voters;
+    pub fn set_peers(&mut self, peers: Peers) {
+        (self.lease.is_after_mixed, self.peers) = (!peers.are_all_leased, peers);
     }
 
-    /// Whether this member could order Keeper's writes when it was last seen.
+    /// The other members, with all that their links have shown by now.
     #[doc(hidden)]
-    pub fn knows_as_ringkeeper(&self, id: ServerId) -> bool {
-        self.lease.keeper_voters.contains(&id)
+    pub fn review_peers(&mut self) -> &Peers {
+        for (_, link) in self.learners.iter().filter(|(_, link)| self.views.lists(link.server)) {
+            self.peers.note(link.server, link.reports.ability());
+        }
+        self.peers.has_met_plain_zab |= self.learners.are_mixed();
+        self.peers.are_all_leased = !self.is_mixed();
+        &self.peers
+    }
+
+    /// From now on the next leader may go by the touches that this one relays.
+    #[doc(hidden)]
+    pub fn on_touches_relayed(&mut self) {
+        self.lease.relays_touches = true;
+    }
+
+    /// Takes the packets in which members have summarized their touches, each with the member's link if it votes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_summaries(&mut self) -> Vec<(ServerId, Option<LinkId>, Touches)> {
+        std::mem::take(&mut self.summaries)
     }
 
     /// Whether every voter could order Keeper's writes. One that is away counts as it was last seen.
     #[doc(hidden)]
     pub fn review_keeper_writes(&mut self) -> bool {
-        let able = &mut self.lease.keeper_voters;
-        for (_, link) in self.learners.iter().filter(|(_, link)| link.stage == LinkStage::Live) {
-            match link.reports.has_keeper_writes() {
-                Some(true) if self.views.newest().members.contains_key(&link.server) => _ = able.insert(link.server),
-                Some(false) => _ = able.remove(&link.server),
-                _ => {}
-            }
-        }
+        self.review_peers();
         let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
         let mut voters = views.flat_map(|view| view.members.keys().filter(|id| view.is_voter(**id)));
-        voters.all(|id| *id == self.me || able.contains(id))
+        voters.all(|id| *id == self.me || self.peers.of(*id) >= Ability::LogsMoves)
     }
 
     #[doc(hidden)]
@@ -182,6 +194,7 @@ impl Leader {
             logs_moves: true,
             has_keeper_writes: self.review_keeper_writes(),
             takes_back: true,
+            shares_touches: self.lease.relays_touches,
             ..Terms::default()
         };
         let expiring = self.lease.expiries.range(first..).map(|(_, session)| *session);
@@ -225,8 +238,9 @@ impl Leader {
             }
         }
         let now = self.learners.now();
-        let is_active =
-            |link: &LearnerLink| link.reports.is_foreign() || now.millis_since(link.last_seen) <= SILENCE_MS_MAX;
+        let is_active = |link: &LearnerLink| {
+            link.reports.ability() == Ability::PlainZab || now.millis_since(link.last_seen) <= SILENCE_MS_MAX
+        };
         if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_active(link)) {
             self.lease.quorum_seen_at = now;
         } else if now.millis_since(self.lease.quorum_seen_at) <= QUORUM_WAIT_MS.max(self.lease.timeout_ms) {

@@ -28,10 +28,12 @@ use std::fmt;
 use bytes::Bytes;
 pub use discovery::EPOCH_JUMP_MAX;
 use ringkeeper_state::journal::Durable;
-use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::Chunks;
+use ringkeeper_wire::codec::touches::Touches;
 
 use super::learners::{LearnerLimits, LearnerLink, Learners, LinkStage, MasterEffect};
+use super::sessions::Peers;
 use super::view::Views;
 
 /// What the leader asks of its owner.
@@ -218,6 +220,9 @@ pub struct Leader {
     own_syncs: VecDeque<u64>,
     next_ping: Instant,
     lease: lease::QuorumLease,
+    pub(crate) peers: Peers,
+    /// From the last bytes of a learner; see [`Leader::take_summaries`].
+    summaries: Vec<(ServerId, Option<LinkId>, Touches)>,
     oracle: oracle::Oracle,
 }
 
@@ -258,6 +263,8 @@ impl Leader {
             own_syncs: VecDeque::new(),
             next_ping: now,
             lease: lease::QuorumLease::default(),
+            peers: Peers::default(),
+            summaries: Vec::new(),
             oracle: oracle::Oracle::new(elected.has_oracle),
         };
         if accepted >= EPOCH_MAX {

@@ -6,6 +6,7 @@ use ringkeeper_wire::base::{Instant, LinkId};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::codec::succession;
+use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 
 use super::{Leader, LeaderEffect};
 use crate::learners::{LearnerFault, LinkStage};
@@ -22,6 +23,7 @@ impl Leader {
     /// bytes. Otherwise a sync that came in the same read would find nothing to wait for, and be answered before the
     /// commit.
     pub fn on_bytes(&mut self, link: LinkId, bytes: &[u8], now: Instant, out: &mut Vec<LeaderEffect>) {
+        self.summaries.clear();
         self.learners.receive(link, bytes, now);
         while let Some(packet) = self.learners.next_packet(link, out) {
             if let Err(fault) = self.on_packet(link, packet, now, out) {
@@ -61,6 +63,10 @@ impl Leader {
             }
             succession::PREPARE if learner.stage == LinkStage::Live => {
                 out.push(LeaderEffect::Prepared { successor: learner.server });
+            }
+            TOUCHES if learner.stage == LinkStage::Live && self.views.lists(learner.server) => {
+                let summary = Touches::decode(packet.data.as_deref().unwrap_or_default())?;
+                self.summaries.push((learner.server, learner.votes.then_some(link), summary));
             }
             // Pings from before the epoch was established carry a zxid of an earlier one. They are not counted, because
             // not every learner answers them.

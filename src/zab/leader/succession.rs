@@ -27,7 +27,7 @@ impl Leader {
         })
     }
 
-    /// Asks the successor to stop forwarding requests. [`LeaderEffect::Prepared`] follows, unless the successor is
+    /// Asks the successor whether it can lead next. [`LeaderEffect::Prepared`] follows, unless the successor is
     /// shutting down itself.
     pub fn prepare(&mut self, successor: ServerId, out: &mut Vec<LeaderEffect>) {
         self.send_to(successor, &Packet::bare(PREPARE, Zxid::NONE), out);

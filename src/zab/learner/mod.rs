@@ -30,10 +30,12 @@ use ringkeeper_wire::codec::peer::{
 use ringkeeper_wire::codec::peer_stream::PacketStream;
 use ringkeeper_wire::codec::stamp::{HOLDS_CLIENTS, Stamp};
 use ringkeeper_wire::codec::succession::{self, Home};
+use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 use ringkeeper_wire::codec::writers;
 
 use self::fault::LeaderFault;
 use self::timeout::{LeaderKind, LeaderTimeout};
+use crate::sessions::Ability;
 
 /// What the learner asks of its owner.
 #[derive(Debug)]
@@ -82,8 +84,7 @@ pub enum LearnerEffect {
     Designated {
         leader: ServerId,
     },
-    /// This server is to lead next. Stop forwarding; when all forwarded requests are answered, call
-    /// [`Learner::say_prepared`].
+    /// This server is to lead next. If it can, call [`Learner::say_prepared`].
     Prepare,
     /// The member that each session's client is connected to, for this server as the successor.
     Homes(Vec<Home>),
@@ -191,6 +192,8 @@ pub struct Learner {
     granted: Option<Option<Terms>>,
     /// `None` until they are asked for. Then the records that the owner has not taken yet.
     writer_notes: Option<Vec<u8>>,
+    /// `None` until the summary is sent. Then the relays that the owner has not taken yet.
+    relays: Option<Vec<Touches>>,
     #[doc(hidden)]
     pub stamp: Stamp,
     /// The owner still has the clients of its last link.
@@ -229,6 +232,7 @@ impl Learner {
             durable: summary.last,
             granted: None,
             writer_notes: None,
+            relays: None,
             stamp: Stamp::default(),
             holds_clients: false,
             grants: VecDeque::new(),
@@ -395,6 +399,11 @@ impl Learner {
             }
             (LearnerStage::Live, succession::HOMES) => {
                 out.push(LearnerEffect::Homes(Home::decode_all(data)?));
+                Ok(())
+            }
+            (LearnerStage::Live, TOUCHES) => {
+                let relay = Touches::decode(data)?;
+                self.relays.iter_mut().for_each(|relays| relays.push(relay.clone()));
                 Ok(())
             }
             (LearnerStage::Live, writers::NOTES) => {
@@ -616,6 +625,21 @@ impl Learner {
         self.writer_notes.as_mut().filter(|records| !records.is_empty()).map(std::mem::take)
     }
 
+    /// Sends the summary of the owner's touches, unless that has been done.
+    #[doc(hidden)]
+    pub fn summarize_touches(&mut self, summary: impl FnOnce() -> Touches, out: &mut Vec<LearnerEffect>) {
+        if self.relays.is_none() {
+            self.relays = Some(Vec::new());
+            out.push(LearnerEffect::Send { bytes: summary().to_packets().into() });
+        }
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_relays(&mut self) -> Vec<Touches> {
+        self.relays.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
     /// For the oldest answer to a request for a lease: the sessions whose end the leader has proposed. `None` if there
     /// are such sessions, and the answer does not name them.
     #[doc(hidden)]
@@ -639,10 +663,11 @@ impl Learner {
         self.granted.flatten()
     }
 
-    /// Whether the other end has shown that it knows no leases.
+    /// What the leader has shown on this link.
     #[doc(hidden)]
-    pub fn leader_lacks_leases(&self) -> bool {
-        self.granted == Some(None)
+    #[inline]
+    pub fn leader_ability(&self) -> Ability {
+        self.granted.map_or(Ability::Unknown, Ability::of_leader)
     }
 
     /// How long the leader has been silent while this server was running.
@@ -656,7 +681,8 @@ impl Learner {
         let silent_ms = self.timeout.silent_ms(now);
         if self.stage == LearnerStage::Over {
         } else if self.stage == LearnerStage::Live {
-            let kind = if self.leader_lacks_leases() { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
+            let kind =
+                if self.leader_ability() == Ability::PlainZab { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
             let limit_ms = self.timeout.limit_ms(kind);
             if silent_ms > limit_ms {
                 self.leave(LeaderFault::Silent { silent_ms, limit_ms }, out);

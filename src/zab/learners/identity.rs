@@ -6,6 +6,7 @@ use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 
 use super::{LearnerFault, Learners, LinkStage};
+use crate::sessions::Ability;
 
 /// The ensemble identity that a synchronized learner reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,7 +46,7 @@ impl Learners {
         let link = self.links.values().find(|link| link.server == server && link.stage == LinkStage::Live)?;
         match link.reports.terms {
             Some(terms) => Some(LearnerIdentity::Reported(terms.identity)),
-            None => link.reports.is_foreign().then_some(LearnerIdentity::Unsupported),
+            None => (link.reports.ability() == Ability::PlainZab).then_some(LearnerIdentity::Unsupported),
         }
     }
 }

@@ -8,6 +8,7 @@ use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::marks::mark;
 
 use super::{LearnerLink, Learners, LinkStage, MasterEffect};
+use crate::sessions::Ability;
 
 /// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in step.
 const IN_STEP_MS: u64 = 1_000;
@@ -30,24 +31,20 @@ pub(crate) struct Reports {
 }
 
 impl Reports {
-    /// Whether the learner knows no leases. A ringkeeper asks for one before it answers a ping.
-    pub fn is_foreign(&self) -> bool {
-        self.has_answered && self.terms.is_none()
+    /// A ringkeeper asks for a lease before it answers a ping.
+    pub fn ability(&self) -> Ability {
+        let without_terms = if self.has_answered { Ability::PlainZab } else { Ability::Unknown };
+        self.terms.map_or(without_terms, Ability::of_learner)
     }
 
     pub fn awaits_moves(&self) -> bool {
         self.terms.is_some_and(|terms| terms.awaits_moves)
     }
 
-    /// Whether the learner could order Keeper's writes; `None` until that shows.
-    pub fn has_keeper_writes(&self) -> Option<bool> {
-        self.terms.map(|terms| terms.has_keeper_writes).or(self.is_foreign().then_some(false))
-    }
-
     /// Whether the learner, or an observer behind it, keeps serving clients until its master has been silent for
     /// syncLimit.
     fn is_mixed(&self) -> bool {
-        self.is_foreign() || self.terms.is_some_and(|terms| terms.is_mixed)
+        self.ability() == Ability::PlainZab || self.terms.is_some_and(|terms| terms.is_mixed)
     }
 }
 
@@ -123,7 +120,7 @@ impl Learners {
         self.ended.push(EndedLink {
             link,
             server: learner.server,
-            is_foreign: learner.reports.is_foreign(),
+            is_foreign: learner.reports.ability() == Ability::PlainZab,
             is_mixed,
             since: now,
             serves_until: self.serves_until(&learner.reports),
@@ -199,6 +196,13 @@ impl Learners {
     #[doc(hidden)]
     pub fn were_mixed(&self) -> bool {
         self.are_mixed() || self.ended.iter().any(|ended| ended.is_mixed)
+    }
+
+    /// Whether no learner is known to lack this ability.
+    #[doc(hidden)]
+    pub fn may_all_have(&self, ability: Ability) -> bool {
+        !self.are_mixed()
+            && !self.live().any(|(_, link)| (Ability::PlainZab..ability).contains(&link.reports.ability()))
     }
 
     /// Whether no voter serves or is being synchronized.

@@ -71,9 +71,9 @@ def from_apache(world):
         on(host, "adopt", "plan.sh prepare", replace={"/etc/zookeeper/conf": f"{host.directory}/apache"})
         add_newer_settings(host)
     last = leader(world.members)
-    # All clients reconnect when an Apache leader is lost.
-    with excused(world.members):
-        for host in [*(it for it in world.members if it is not last), last]:
+    for host in [*(it for it in world.members if it is not last), last]:
+        # All clients reconnect when an Apache leader is lost.
+        with excused(world.members if host is last else [host]):
             say(f"{host} moves")
             on(host, "plan.sh move")
     world.runs_apache = False

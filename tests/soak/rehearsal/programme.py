@@ -58,6 +58,7 @@ def begin(world, options):
         migration.from_apache(world)
     elif options.first == "release" and not options.stay:
         migration.from_release(world)
+    world.is_mixed = options.first == "release" and options.stay
     attempt(operations.start_backup, world, "current")
 
 

@@ -144,20 +144,22 @@ class Mortal(Resident):
 
     pause, PATH, TIMEOUT = 0.5, "/app/dead-holder", 10
     BOUND, MORE_BESIDE_APACHE = 1.75 * TIMEOUT + 2 * 2 + 2, (2 * 5 + 2) * 2
-    epoch, due, deaths = None, float("inf"), 0
+    ACROSS_EPOCHS = 2.1 * TIMEOUT + 3
+    epoch, worked, deaths = None, 0.0, 0
 
     def step(self):
-        asked = time.monotonic()
+        # Only time with a quorum counts, and a quick step shows that there was one.
+        self.worked += min(time.monotonic() - self.progressed, 2 * self.pause)
         self.client.sync()
         if not self.client.exists(self.PATH):
-            self.epoch = None
             self.take_and_die()
-        elif self.epoch != self.client.last_zxid >> 32:
-            self.epoch = self.client.last_zxid >> 32
-            self.due = time.monotonic() + self.BOUND + self.MORE_BESIDE_APACHE * self.world.runs_apache
-        elif asked > self.due:
-            found(f"a dead client's lock has outlived its bound of {self.BOUND} s")
-            self.due = float("inf")
+            self.worked = -2 * self.pause
+        elif self.epoch != self.client.last_zxid >> 32 and self.world.is_mixed:
+            self.worked = 0.0  # Leaders of Apache and of earlier releases restart the timeouts.
+        elif self.worked > max(self.BOUND, self.ACROSS_EPOCHS) + self.MORE_BESIDE_APACHE * self.world.runs_apache:
+            found(f"a dead client's lock has outlived its bound: a quorum has worked for {self.worked:.0f} s")
+            self.worked = float("-inf")
+        self.epoch = self.client.last_zxid >> 32
         return True
 
     def take_and_die(self):

@@ -14,6 +14,7 @@ class World:
     def __init__(self, runs_apache):
         *self.members, self.spare = hosts = [Host(sid) for sid in range(1, 6)]
         self.runs_apache, self.tree_may_be_full, self.is_lost = runs_apache, False, False
+        self.is_mixed = True
         self.writers, self.residents, self.applications, self.clearings = [], [], [], []
         self.backup = None
         for host in hosts:

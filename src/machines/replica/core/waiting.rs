@@ -11,7 +11,9 @@ use ringkeeper_wire::base::Zxid;
 pub struct ReleaseQueue {
     /// Oldest first. An entry leaves when its zxid is committed.
     entries: VecDeque<Entry>,
-    /// Places of answers to `sync`, which also wait until a quorum confirms that this server still leads.
+    /// How many entries have left. An entry's *place* counts them too, so it does not change while this server leads.
+    left: u64,
+    /// Indexes of answers to `sync`, which also wait until a quorum confirms that this server still leads.
     unconfirmed: VecDeque<usize>,
     /// Answers to syncs, each due right before the write with that zxid, once that is committed.
     overtaken: VecDeque<(Zxid, Answer)>,
@@ -43,6 +45,7 @@ impl ReleaseQueue {
             return None;
         }
         self.unconfirmed.iter_mut().for_each(|place| *place -= ready);
+        self.left += ready as u64;
         // The length of a range is known, so the entries are moved only once.
         Some((0..ready).map(|_| self.entries.pop_front().expect("counted above")).collect())
     }
@@ -127,8 +130,18 @@ impl ReleaseQueue {
         entries.into_iter().filter_map(|entry| Some((entry.zxid, entry.answer?))).chain(syncs).collect()
     }
 
-    pub fn entry_count(&self) -> usize {
-        self.entries.len()
+    #[inline]
+    pub fn next_place(&self) -> u64 {
+        self.left + self.entries.len() as u64
+    }
+
+    #[inline]
+    pub fn has_left(&self, place: u64) -> bool {
+        place < self.left
+    }
+
+    pub fn drop_answer(&mut self, place: u64) {
+        self.entries[(place - self.left) as usize].answer.take().expect("the request at this place has an answer");
     }
 
     pub fn clear(&mut self) {

@@ -114,9 +114,9 @@ impl Member {
             member.tick_writer_notes(cx);
             member.leases.renew_as_leader(&member.role, member.service(), cx);
             member.tick_epoch_change(cx);
-            member.tick_election_hold(cx);
+            member.tick_hold(cx);
             member.tick_keeper(cx);
-            member.limit_records(cx.core);
+            member.review_peers(cx.core);
         });
         self.handle(turn, |member, cx| {
             member.serve_read_only_when_due(cx);
@@ -127,7 +127,7 @@ impl Member {
         });
         self.handle(turn, |member, cx| {
             member.diagnostics.tick(&member.role, &member.voting, &member.stalls, &member.settings, cx.now.mono);
-            member.leases.vouch_for_lost_observers(&mut member.role, cx);
+            member.expiry.vouch_for_lost_observers(&mut member.role, cx);
             member.expire_sessions(cx);
             if member.orders() && !cx.core.restore.is_under_way() {
                 cx.core.reap(cx.now);
@@ -178,8 +178,8 @@ impl Member {
 
     /// The driver has delivered all the events it had: whatever has queued becomes the next write.
     pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
-        if !self.deferred.is_empty() {
-            self.handle(turn, Member::resume_deferred);
+        if !self.held.is_empty() {
+            self.handle(turn, Member::resume_when_due);
         }
         self.handle(turn, |member, cx| {
             if member.voting.has_appointment() {
@@ -199,7 +199,7 @@ impl Member {
         turn.core.disk().open_waiting_snapshot(turn.now, turn.out);
         turn.core.disk().write_next(turn.now, turn.out);
         turn.core.release(turn.out);
-        self.forwarding.forget_released(turn.core);
+        self.requests.forget_answered(turn.core);
         self.check(turn.core);
     }
 
@@ -207,8 +207,10 @@ impl Member {
     fn check(&self, core: &Core) {
         core.check();
         assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
-        let is_alone = self.service() == Service::Everybody && !self.is_in_epoch() && !self.holds_clients();
+        let is_alone = self.service() == Service::Everybody && !self.is_in_epoch() && self.hold.is_none();
         assert!(!is_alone, "clients are served without a leader");
+        assert!(self.hold.is_none() || !self.is_in_epoch(), "a hold outlasts the beginning of an epoch");
+        assert!(self.cut.is_none() || self.hold.is_some(), "the shards keep a tree that was cut");
     }
 
     fn route_peer_news(&mut self, news: PeerNews<'_>, cx: &mut Context<'_>) {
@@ -236,6 +238,9 @@ impl Member {
                 Some(LinkKind::Leader) => {
                     cx.steps.learner(|out| self.role.learner().on_bytes(bytes, now, out));
                     self.receive_writer_notes(cx);
+                    for relay in self.role.learner().take_relays() {
+                        self.leases.touches.on_relay(&relay, self.leases.led(), now);
+                    }
                 }
                 Some(LinkKind::Early { .. }) => {
                     let has_room = self.links.buffer_early(link, bytes);
@@ -420,6 +425,7 @@ mod test_access {
     use super::*;
     use crate::replica::EnsembleSettings;
     use crate::replica::member::clients::sessions::Clients;
+    use crate::replica::member::learner::forwarding::creation;
 
     impl Member {
         /// Ends the election with this result.
@@ -430,7 +436,7 @@ mod test_access {
         /// Asks the leader to open a session with this id.
         pub fn request_session(&mut self, session: SessionId, timeout_ms: i32, client: Origin, turn: &mut Turn<'_>) {
             self.handle(turn, |member, cx| {
-                member.forwarding.create_session(session, timeout_ms, Some(client), member.role.learner(), cx);
+                member.requests.send(creation(session, timeout_ms, client), member.role.learner(), cx);
             });
         }
 

@@ -1,37 +1,19 @@
 //! What a member does for ClickHouse Keeper's clients beside their requests: it tells the shards whether Keeper's writes
 //! may be announced, and carries out the words that move the leadership.
 
-use std::collections::BTreeSet;
-
 use ringkeeper_state::mail::ToShard;
-use ringkeeper_wire::base::{Origin, ServerId, ShardId};
+use ringkeeper_wire::base::{Origin, ShardId};
+use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
 use super::events::Context;
 use super::role::Role;
 use crate::admin::KeeperWord;
 
-#[derive(Default)]
-pub struct KeeperWrites {
-    /// The voters at the time when all could order Keeper's writes; none if that is not so now.
-    voters: BTreeSet<ServerId>,
-}
-
-impl KeeperWrites {
-    pub fn voters(&self) -> BTreeSet<ServerId> {
-        self.voters.clone()
-    }
-}
-
 impl Member {
     /// The leader has found whether every voter could order Keeper's writes.
     pub(super) fn set_keeper_writes(&mut self, are_on: bool, cx: &mut Context<'_>) {
-        let (view, voters) = (&self.settings.view, &mut self.keeper_writes.voters);
-        let were_on = !voters.is_empty();
-        let present = || view.members.keys().filter(|id| are_on && view.is_voter(**id));
-        if !voters.iter().eq(present()) {
-            *voters = present().copied().collect();
-        }
+        let were_on = std::mem::replace(&mut self.has_keeper_writes, are_on);
         for shard in (0..cx.core.settings.shard_count).filter(|_| are_on != were_on) {
             cx.out.mail.push((ShardId(shard), ToShard::KeeperWrites(are_on)));
         }
@@ -59,7 +41,7 @@ impl Member {
             },
             (Some(KeeperWord::Rqld), role) if role.orders() => "This server leads already.".to_owned(),
             (Some(KeeperWord::Rqld), Role::Following(following))
-                if !self.settings.observer && following.are_moves_logged() =>
+                if !self.settings.observer && following.learner.leader_ability() >= Ability::LogsMoves =>
             {
                 following.lease_requests.asks_to_lead = true;
                 "Sent leadership request to leader.".to_owned()

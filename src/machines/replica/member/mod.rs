@@ -15,20 +15,20 @@
 //! | `events.rs` | every event enters here, and the steps that it causes are carried out here |
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
 //! | `writers.rs` | the notes on who made each transaction |
+//! | `peers.rs` | what the other members can do |
 //! | `keeper.rs` | ClickHouse Keeper's feature flags and words |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
 //! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
 //! | `learner/` | following and observing: dialling, synchronization, forwarded requests |
-//! | `clients/` | handshakes, local sessions, leases, the hold through an election, read barriers, read-only mode, shutdown |
+//! | `clients/` | the session protocol (`zab/sessions.md`), local sessions, read barriers, read-only mode, shutdown |
 //! | `reconfig/` | the list of servers |
 //! | `epoch_change/` | planned epochs: zxid rollover, leadership transfer, restore of a backup |
 //!
-//! In each folder, `mod.rs` has the methods of [`Member`], which coordinate. The other files each have a part: a struct
+//! In each folder, `mod.rs` has the methods of [`Member`], which coordinate. Most other files have a part: a struct
 //! with private state that does not know `Member`, and is given only what it needs.
 //!
 //! Source: ZK: QuorumPeer.run.
 
-mod apache_limits;
 mod clients;
 mod election;
 mod epoch_change;
@@ -37,6 +37,7 @@ mod keeper;
 mod leader;
 mod learner;
 mod links;
+mod peers;
 mod reconfig;
 mod report;
 mod role;
@@ -45,8 +46,11 @@ mod writers;
 
 use bytes::Bytes;
 use clients::barriers::Barriers;
-use clients::election_hold::ElectionHold;
+use clients::expiry::Expiry;
+use clients::hold::Held;
 use clients::leases::Leases;
+use clients::moves::Moves;
+use clients::requests::Requests;
 use clients::sessions::Clients;
 use election::diagnostics::Diagnostics;
 use election::epochs::EpochFiles;
@@ -55,19 +59,18 @@ use election::stalls::DiskStalls;
 use election::voting::Voting;
 use epoch_change::plan::EpochChange;
 use events::IdleSteps;
-use keeper::KeeperWrites;
-use leader::after_pause::Deferred;
 use leader::learner_sync::LearnerSync;
 use learner::dialling::Dialler;
-use learner::forwarding::Forwarding;
 use links::Links;
 use reconfig::membership::Membership;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::session::Ended;
-use ringkeeper_wire::base::{Epoch, Now, ServerId, SplitMix64, Zxid};
+use ringkeeper_wire::base::{Epoch, Now, ServerId, SplitMix64, Zxid, limits};
+use ringkeeper_zab::sessions::{Hold, Peers};
 use role::Role;
 
 use crate::replica::core::Core;
+use crate::replica::core::cut::Cut;
 use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{ApacheLimits, EmptyDisk, EnsembleSettings, PeerEffect};
 pub use events::Turn;
@@ -83,16 +86,24 @@ pub struct Member {
     learner_sync: LearnerSync,
     dialler: Dialler,
     clients: Clients,
-    forwarding: Forwarding,
+    requests: Requests,
     leases: Leases,
     epoch_change: EpochChange,
-    pub(super) election_hold: ElectionHold,
+    expiry: Expiry,
+    moves: Moves,
+    /// While this member is in no epoch, and keeps its clients.
+    hold: Option<Hold>,
+    /// How long that lasts at most in an election; with 0 clients are disconnected at once.
+    pub(super) hold_ms: u64,
+    held: Vec<Held>,
+    /// The lineage was cut during the hold, and the shards still have the old tree.
+    cut: Option<Box<Cut>>,
     pub(super) false_alarms: FalseAlarms,
     pub(super) apache_limits: Option<ApacheLimits>,
-    has_ever_met_apache: bool,
+    peers: Peers,
     barriers: Barriers,
-    deferred: Vec<Deferred>,
-    keeper_writes: KeeperWrites,
+    /// As the shards were last told.
+    has_keeper_writes: bool,
     stalls: DiskStalls,
     diagnostics: Diagnostics,
     pub(super) epochs: EpochFiles,
@@ -131,16 +142,20 @@ impl Member {
             learner_sync: LearnerSync::new(last, recent, settings.catch_up.commit_log_count),
             dialler: Dialler::new(&settings, seed),
             clients: Clients::new(settings.tick_ms),
-            forwarding: Forwarding::default(),
-            leases: Leases::new(turn.core.settings.shard_count, now.mono),
+            requests: Requests::default(),
+            leases: Leases::new(settings.me, turn.core.settings.shard_count, now.mono),
             epoch_change: EpochChange::default(),
-            election_hold: ElectionHold::default(),
+            expiry: Expiry::default(),
+            moves: Moves::default(),
+            hold: None,
+            hold_ms: limits::ELECTION_HOLD_MS,
+            held: Vec::new(),
+            cut: None,
             false_alarms: FalseAlarms::default(),
             apache_limits: None,
-            has_ever_met_apache: false,
+            peers: Peers::default(),
             barriers: Barriers::default(),
-            deferred: Vec::new(),
-            keeper_writes: KeeperWrites::default(),
+            has_keeper_writes: false,
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
             epochs: EpochFiles::new(&epochs),

@@ -43,7 +43,7 @@ impl Member {
 
     /// To operators and probes a member without a leader does not serve, though its clients stay.
     pub fn reported_service(&self) -> Service {
-        if self.election_hold.is_on() { Service::Nobody } else { self.service() }
+        if self.hold.is_some() && !self.epoch_change.is_planned() { Service::Nobody } else { self.service() }
     }
 
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
@@ -63,7 +63,7 @@ impl Member {
             Role::Leading(leader) => {
                 (Some(leading(leader, core.telemetry.proposal_sizes, now)), leader.outstanding_count() as u64)
             }
-            _ => (None, self.forwarding.outstanding_count() as u64),
+            _ => (None, self.requests.outstanding_count() as u64),
         };
         let (leader, observers) = match &self.role {
             Role::Following(following) => (Some(following.leader()), following.observer_count()),

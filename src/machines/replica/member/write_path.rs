@@ -19,25 +19,28 @@ use std::fmt;
 
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, Submit, ToReplica};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, Submit};
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
-use ringkeeper_wire::codec::request::Request;
+use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::codec::{Reader, txn};
+use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
+use super::clients::hold::Held;
+use super::clients::requests::{Request, Requester, State, sync_answer};
 use super::clients::sessions::disconnect;
 use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
 use super::leader::answer_when_confirmed;
 use super::learner::following::Following;
-use super::learner::forwarding::{PendingSync, PendingWrite, Requester};
 use super::learner::sync::DigestCheck;
+use super::peers::leader_ability;
 use super::role::Role;
-use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID, sync_echo};
+use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID};
 
 impl Member {
     /// (1) A request of a client of this server.
@@ -47,44 +50,45 @@ impl Member {
         }
         let session = submit.session;
         if session == SessionId::NONE {
-            return self.barriers.on_asked(&submit, &mut self.role, &mut self.forwarding, cx);
+            return self.barriers.on_asked(&submit, &mut self.role, &mut self.requests, cx);
         }
         cx.core.telemetry.on_request();
         self.resume_reconfig_of(session, cx);
         let client = self.clients.connection_of(session, cx.core);
-        if self.forwarding.is_superseded(session, Requester::Client(submit.origin)) || client != Some(submit.origin) {
+        if self.requests.is_superseded(session, Requester::Client(submit.origin)) || client != Some(submit.origin) {
             // The session has expired, is closed, or has moved to another connection (parity SE-21).
             return disconnect(submit.origin, &self.role, cx);
         }
         if submit.op == OpCode::CloseSession && self.clients.local().is_local(session) {
-            return self.clients.close_local(&submit, &mut self.role, &mut self.forwarding, cx);
+            return self.clients.close_local(&submit, &mut self.role, &mut self.requests, cx);
         }
         if self.service() == Service::ReadOnly {
             // A shard that knows of the read-only mode submits nothing else. One that does not know yet is about to
             // disconnect this client.
             return disconnect(submit.origin, &self.role, cx);
         }
-        let refusal = self.clients.upgrade_for(&submit, &mut self.role, &mut self.forwarding, &self.settings, cx);
+        let refusal = self.clients.upgrade_for(&submit, &mut self.role, &mut self.requests, &self.settings, cx);
         if !self.orders() {
             return self.forward(submit, refusal, cx);
         }
-        let before = cx.core.waiting.entry_count();
-        self.order(&submit, cx);
-        if cx.core.waiting.entry_count() > before {
-            self.forwarding.on_ordered(cx.core.zxids.proposed, submit);
+        let place = cx.core.waiting.next_place();
+        let is_sync = self.order(&submit, cx);
+        if cx.core.waiting.next_place() > place {
+            let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
+            self.requests.push(request, State::Ordered(cx.core.zxids.proposed, place));
         }
     }
 
     /// (2) Sends a request to the leader. `refusal`: what the client is told if the leader refuses it.
-    fn forward(&mut self, submit: Submit, refusal: Option<ErrorCode>, cx: &mut Context<'_>) {
-        let Submit { origin, session, xid, op, body, ids } = submit;
-        if ids_bytes(&ids) > self.settings.field_bytes_max {
+    fn forward(&mut self, mut submit: Submit, refusal: Option<ErrorCode>, cx: &mut Context<'_>) {
+        let Submit { origin, session, op, ref body, ref ids, .. } = submit;
+        if ids_bytes(ids) > self.settings.field_bytes_max {
             // The leader would close its link to this server for such a long list. Leaving identities out could change
             // what the request may do.
             tracing::debug!(%session, "a client's identities are too long for the leader: its connection is closed");
             return disconnect(origin, &self.role, cx);
         }
-        if self.exceeds_apache_limit(&body) && self.role.learner().leader_lacks_leases() {
+        if self.exceeds_apache_limit(body) && self.role.learner().leader_ability() == Ability::PlainZab {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::warn!(
                     code = "RK4006", %session, bytes = body.len(), left_out,
@@ -93,15 +97,11 @@ impl Member {
             }
             return disconnect(origin, &self.role, cx);
         }
-        let body = if op == OpCode::CloseSession { Bytes::new() } else { body };
-        let request = Forwarded { session, cxid: xid, op: op.code(), body };
-        if op == OpCode::Sync {
-            let body = sync_echo(&request.body);
-            let pending = PendingSync::Client { session, origin, xid, body };
-            return self.forwarding.sync(request, ids, pending, self.role.learner(), cx);
+        if op == OpCode::CloseSession {
+            submit.body = Bytes::new();
         }
-        let pending = PendingWrite { client: Some(origin), xid, op, timeout_ms: 0, refusal };
-        self.forwarding.write(request, ids, pending, self.role.learner(), cx);
+        let request = if op == OpCode::Sync { Request::Sync(submit) } else { Request::Write(submit, refusal) };
+        self.requests.send(request, self.role.learner(), cx);
     }
 
     /// (3) A request of a learner's client, in the order in which the learner has sent it.
@@ -150,7 +150,8 @@ impl Member {
         let submit = remote_submit(session, cxid, op, body, ids);
         let owner = core.sessions.table.owner(session);
         if owner.is_none() && op != OpCode::CloseSession && self.clients.may_be_local_elsewhere(session, core) {
-            return self.order(&submit, cx);
+            self.order(&submit, cx);
+            return;
         }
         if !lives {
             return core.refuse(&submit, ErrorCode::SessionExpired, now);
@@ -164,23 +165,26 @@ impl Member {
         self.order(&submit, cx);
     }
 
-    /// (4) Validates a request and proposes its transaction. The client may be connected to any member.
-    fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) {
+    /// (4) Validates a request and proposes its transaction. The client may be connected to any member. Returns
+    /// whether it is a sync, which has no transaction.
+    fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) -> bool {
         if self.exceeds_apache_limit(&submit.body) {
-            self.limit_records(cx.core);
+            self.review_peers(cx.core);
         }
-        let request = || Request::decode(submit.op, Reader::new(&submit.body));
+        let request = || request::Request::decode(submit.op, Reader::new(&submit.body));
         if submit.op == OpCode::Reconfig
-            && let Ok(Request::Reconfig(request)) = &request()
+            && let Ok(request::Request::Reconfig(request)) = &request()
         {
-            return self.reconfigure(submit, request, cx);
+            self.reconfigure(submit, request, cx);
+            return false;
         }
         if submit.op != OpCode::Sync || request().is_err() {
             let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.settings, cx.core);
-            return cx.core.order(submit, ephemerals, cx.now);
+            cx.core.order(submit, ephemerals, cx.now);
+            return false;
         }
-        let kind = AnswerKind::Reply { xid: submit.xid, error: None, body: sync_echo(&submit.body) };
-        answer_when_confirmed(self.role.leader(), submit.origin, kind, cx);
+        answer_when_confirmed(self.role.leader(), submit.origin, sync_answer(submit).kind, cx);
+        true
     }
 
     /// (5) Sends the followers everything that was ordered in this turn.
@@ -209,8 +213,8 @@ impl Member {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);
-        for connect in upgraded.map(|session| self.forwarding.take_held(session)).unwrap_or_default() {
-            self.route_mail(ToReplica::Connect(connect), cx);
+        while let Some(handshake) = upgraded.and_then(|session| self.requests.take_handshake(session, State::Held)) {
+            Held::of(Request::Handshake(handshake)).into_iter().for_each(|held| self.submit_held(held, cx));
         }
     }
 
@@ -230,13 +234,9 @@ impl Member {
             return Err(BadProposal::OtherZxid(header.zxid));
         }
         let mut changes = Changes::new();
-        let is_doubted = || self.election_hold.doubts(header.session);
-        let are_moves_logged = self.role.following().are_moves_logged();
-        let mut answer = self.forwarding.apply(&header, &txn, &mut changes, core, is_doubted, are_moves_logged);
+        let mut answer = self.apply_and_answer(&header, &txn, &mut changes, core);
         let Following { learner, sync, .. } = self.role.following();
-        let is_advice = || {
-            learner.leader_lacks_leases() || learner.terms().is_none() && self.voting.seems_foreign(learner.leader())
-        };
+        let is_advice = || leader_ability(learner, &self.peers, &self.voting) == Ability::PlainZab;
         match sync.check_digest(zxid, digest, is_advice, core, cx.now.mono) {
             DigestCheck::Agrees => {}
             DigestCheck::Tolerated => txn::encode(amended.insert(Vec::new()), &header, &txn, None),
@@ -265,18 +265,21 @@ impl Member {
             }
             Txn::CloseSession { .. } => {
                 let owner = core.sessions.table.close(header.session).and_then(Owner::conn);
-                self.forwarding.forget(header.session);
-                self.election_hold.forget(header.session);
+                self.requests.forget_writes(header.session);
+                self.moves.forget(header.session);
                 core.sessions.ended.iter_mut().for_each(|ended| ended.note(header.session));
                 // A client that has closed its session is answered. One whose session has expired is disconnected.
                 answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
             }
             Txn::Reconfig { .. } => self.on_view_logged(cx),
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
-                self.forwarding.on_moved(header.session, zxid);
+                self.requests.for_handshakes(header.session, |it| {
+                    (it.move_count, it.last_move) = (it.move_count.saturating_add(1), zxid)
+                });
+                let are_moves_logged = self.role.learner().leader_ability() >= Ability::LogsMoves;
                 // The transactions that follow are those of the new connection, which may use the same xids. Apache's
                 // observer master confirms a move before it passes the move on: there the connection may be the new one.
-                let left = self.election_hold.on_moved(header.session, core).filter(|_| are_moves_logged);
+                let left = self.moves.on_moved(header.session, core).filter(|_| are_moves_logged);
                 answer = left.map(|to| Answer { to, kind: AnswerKind::Hangup }).or(answer);
             }
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),

@@ -196,3 +196,24 @@ fn a_short_session_needs_its_time_for_finding_another_member() {
     rig.tick();
     assert!(rig.is_closed(conn));
 }
+
+#[test]
+fn an_event_waits_for_an_overdue_ping() {
+    for (is_member, silent_ms) in [(true, 3_300), (true, 3_400), (false, 3_300), (false, 3_400)] {
+        let mut rig = if is_member { member() } else { Rig::new() };
+        let conn = rig.connect();
+        rig.send(conn, &exists(1, "/a", true));
+        rig.output(conn);
+        rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+        rig.pass_ms(silent_ms);
+        for path in ["/a", "/b"] {
+            is_member.then(|| renew(&mut rig));
+            rig.commit(&create(path, b""));
+        }
+        let mut told = heads(&rig.output(conn));
+        assert_eq!(told.len(), usize::from(silent_ms < 3_333));
+        rig.send(conn, &ping());
+        told.extend(heads(&rig.output(conn)));
+        assert_eq!(told, [(-1, 0), (-2, 0)]);
+    }
+}

@@ -203,14 +203,14 @@ fn the_leader_dies_just_after_a_short_session_has_ended_a_long_silence() {
 #[test]
 fn a_voter_returns_with_a_later_promise_while_a_follower_enters_a_planned_epoch() {
     let plan = Plan { votes: vec![true; 5], ..calm() };
-    scenario(&plan, "a later promise waits for the learners of a planned epoch", Invariant(46), |s| {
+    scenario(&plan, "a failed plan becomes an election", Invariant(46), |s| {
         let [_, successor, slow, returning] = s.roles();
         s.connect_to(slow)?;
         s.stop(returning);
         s.wait(2_000)?;
         let epoch = s.epoch();
         s.members[returning].epochs.accepted = Some(epoch.0 + 5);
-        s.stall_disk(slow, 500);
+        s.stall_disk(slow, 1_500);
         s.hand_over_to(successor)?;
         s.until("the successor leads", |s| s.epoch() > epoch)?;
         s.boot(returning)?;

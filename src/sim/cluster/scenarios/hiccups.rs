@@ -320,7 +320,7 @@ fn an_elected_server_opens_its_port_late() {
 
 #[test]
 fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
-    scenario(&calm(), "an early grant waits for the shards", Invariant(4), |s| {
+    scenario(&calm(), "an early grant waits for a quorum", Invariant(4), |s| {
         let [leader, follower, other] = s.roles();
         s.dial_member(0, leader, 40_000)?;
         s.connect_to(follower)?;
@@ -362,7 +362,7 @@ fn writes_wait_at_a_paused_leader_whose_data_takes_long_to_read() {
 
 #[test]
 fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
-    scenario(&calm(), "a deposed leader tells writes from syncs", Invariant(5), |s| {
+    scenario(&calm(), "a deposed leader asks its syncs again", Invariant(5), |s| {
         let [leader, follower, other] = s.roles();
         s.connect_to(leader)?;
         s.stop(other);
@@ -374,8 +374,6 @@ fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
         s.wait(20)?;
         s.restart(follower)?;
         s.heal_at_once();
-        // With one xid, only its form shows that a reply is another request's.
-        s.until("both are answered", |s| s.clients[CLIENT].asked.is_empty())
-            .map_err(|why| if why.what.contains("record ends early") { why.breaks(&[5]) } else { why })
+        s.within(5_000, 5, |s| s.write(b"behind both answers"))
     });
 }

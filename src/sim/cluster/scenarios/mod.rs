@@ -8,6 +8,7 @@ mod disks;
 mod elections;
 mod hiccups;
 mod history;
+mod promises;
 mod script;
 mod sessions;
 

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use ringkeeper_state::mail::{AnswerKind, Body, Submit};
 use ringkeeper_wire::base::{AuthIds, ErrorCode, Origin, SessionId, ShardId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::peer::Forwarded;
+use ringkeeper_zab::sessions::Ability;
 
+use super::requests::{Request, Requests};
 use crate::replica::member::events::Context;
 use crate::replica::member::leader::answer_when_confirmed;
-use crate::replica::member::learner::forwarding::{Forwarding, PendingSync, PendingWrite};
 use crate::replica::member::role::Role;
 
 /// The path "/" as a record, and the version -1 behind it. Nobody may delete the root.
@@ -29,15 +29,15 @@ pub struct Barriers {
 }
 
 impl Barriers {
-    pub fn on_asked(&mut self, submit: &Submit, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+    pub fn on_asked(&mut self, submit: &Submit, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         self.newest.insert(submit.origin.shard, submit.xid);
-        self.ask(submit.origin, submit.xid, role, forwarding, cx);
+        self.ask(submit.origin, submit.xid, role, requests, cx);
     }
 
     /// It has shown who leads a new epoch. Barriers of the last one, and those that have come since, are asked for.
-    pub fn ask_again(&mut self, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+    pub fn ask_again(&mut self, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         for (shard, xid) in self.newest.clone() {
-            self.ask(Origin::barrier(shard), xid, role, forwarding, cx);
+            self.ask(Origin::barrier(shard), xid, role, requests, cx);
         }
     }
 
@@ -46,22 +46,20 @@ impl Barriers {
         self.newest.clear();
     }
 
-    fn ask(&mut self, origin: Origin, xid: Xid, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+    fn ask(&mut self, origin: Origin, xid: Xid, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         let reply = AnswerKind::Reply { xid, error: None, body: Body::None };
-        let request = |session, op: OpCode| Forwarded { session, cxid: xid, op: op.code(), body: Bytes::from(ROOT) };
+        let request =
+            |session, op| Submit { origin, session, xid, op, body: Bytes::from(ROOT), ids: AuthIds::default() };
         match role {
             Role::Leading(leader) if leader.is_established() => answer_when_confirmed(leader, origin, reply, cx),
             Role::Following(following) if following.has_lease => {
-                let confirms_syncs = following.are_moves_logged();
-                let (learner, ids) = (&mut following.learner, AuthIds::default());
-                if confirms_syncs {
-                    let pending = PendingSync::Client { session: SessionId::NONE, origin, xid, body: Body::None };
-                    return forwarding.sync(request(SessionId::NONE, OpCode::Sync), ids, pending, learner, cx);
-                }
-                let session = *self.nobody.get_or_insert_with(|| cx.core.sessions.new_id());
-                let refusal = Some(ErrorCode::BadArguments);
-                let pending = PendingWrite { client: Some(origin), xid, op: OpCode::Sync, timeout_ms: 0, refusal };
-                forwarding.write(request(session, OpCode::Delete), ids, pending, learner, cx);
+                let barrier = if following.learner.leader_ability() >= Ability::LogsMoves {
+                    Request::Sync(request(SessionId::NONE, OpCode::Sync))
+                } else {
+                    let session = *self.nobody.get_or_insert_with(|| cx.core.sessions.new_id());
+                    Request::Write(request(session, OpCode::Delete), Some(ErrorCode::BadArguments))
+                };
+                requests.send(barrier, &mut following.learner, cx);
             }
             _ => {}
         }

@@ -11,8 +11,8 @@ use ringkeeper_state::mail::{AnswerKind, Connect, ToShard};
 use ringkeeper_wire::base::{Instant, Origin, Zxid};
 use ringkeeper_wire::marks::mark;
 
+use super::requests::Requests;
 use crate::replica::member::events::Context;
-use crate::replica::member::learner::forwarding::Forwarding;
 
 const WAIT_MS: u64 = 100;
 
@@ -27,35 +27,36 @@ pub struct Grants {
 struct Grant {
     to: Origin,
     zxid: Zxid,
-    /// The client may have seen this commit elsewhere. Here it may still wait behind a sync.
-    committed: Zxid,
     since: Instant,
 }
 
 impl Grants {
     /// The answer to this connection waits behind the last proposal.
     pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
-        let zxids = &cx.core.zxids;
-        self.queued.push_back(Grant { to, zxid: zxids.proposed, committed: zxids.committed, since: cx.now.mono });
+        self.queued.push_back(Grant { to, zxid: cx.core.zxids.proposed, since: cx.now.mono });
     }
 
     /// Answers the reconnection of a local session, at once unless it has writes under way.
-    pub fn grant_local(&mut self, connect: &Connect, forwarding: &Forwarding, cx: &mut Context<'_>) {
+    pub fn grant_local(&mut self, connect: &Connect, requests: &Requests, cx: &mut Context<'_>) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
-        if forwarding.has_uncommitted(session, cx.core) && mark("a local session waits for its writes") {
+        if requests.has_write(cx.core, |write, _| write.session == session)
+            && mark("a local session waits for its writes")
+        {
             self.local.retain(|earlier| earlier.session != session);
             return self.local.push(connect.clone());
         }
         cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
     }
 
-    pub fn tick(&mut self, forwarding: &Forwarding, cx: &mut Context<'_>) {
+    /// `led`: of the lease. A quorum that has followed since a handshake has its touch (rule L4), and has confirmed the
+    /// syncs behind which commits may have waited that the client has seen elsewhere.
+    pub fn tick(&mut self, led: Instant, requests: &Requests, cx: &mut Context<'_>) {
         for connect in std::mem::take(&mut self.local) {
-            self.grant_local(&connect, forwarding, cx);
+            self.grant_local(&connect, requests, cx);
         }
         self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
         let is_due = |grant: &mut Grant| {
-            !(grant.committed > cx.core.zxids.released && mark("an early grant waits for the shards"))
+            !(led <= grant.since && mark("an early grant waits for a quorum"))
                 && cx.now.mono.millis_since(grant.since) >= WAIT_MS
                 && mark("a reconnection waits for no disk")
         };

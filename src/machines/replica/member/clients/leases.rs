@@ -1,5 +1,4 @@
-//! The lease on which a member's shards serve (`mail::Lease`), how it is renewed, and how it holds back the expiry of
-//! sessions.
+//! The lease on which a member's shards serve (`mail::Lease`), and how it is renewed (`zab/sessions.md`, rules L1 to L3).
 //!
 //! ```text
 //!   shard --Heard--> learner --PING: sessions, REVALIDATE of 0--> leader <--answers to its pings-- quorum
@@ -7,21 +6,15 @@
 //! ```
 //!
 //! Every time is taken before the request leaves, so an answer that is delayed gives no longer lease.
-//!
-//! A member that has gone silent may still answer its clients. None of their sessions expires before a timeout has
-//! passed since that member must have stopped: one of ours at the end of its lease, Apache's after syncLimit. So no
-//! client still believes in a session that has expired. If the member comes back, its reports count again. A new leader
-//! does not know where the clients are, and so holds back all sessions that no member has claimed yet.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use ringkeeper_state::mail::{AnswerKind, Lease, Service, ToShard};
-use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, ShardId, limits};
+use ringkeeper_wire::base::{Instant, LinkId, Origin, ServerId, SessionId, ShardId, limits};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::Leader;
+use ringkeeper_zab::sessions::{Ability, TouchRecord, UNSHARED_MS_MAX};
 
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
@@ -37,11 +30,7 @@ const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
 /// With so many requests unanswered no more are sent.
 const UNANSWERED_MAX: usize = 256;
 
-/// How often an observer master looks at all sessions, while an observer that it has lost may be serving.
-const VOUCH_EVERY_MS: u64 = 150;
-
 /// What a member keeps from one role to the next.
-#[derive(Default)]
 pub struct Leases {
     /// For each shard: up to when it has reported its sessions' touches.
     through: Vec<Instant>,
@@ -49,19 +38,11 @@ pub struct Leases {
     shortest_ms: Option<i32>,
     /// The last time at which a quorum is known to have followed the leader. The shards have been told.
     led: Instant,
-    /// The last epoch has shown that all members which may be serving clients know leases.
-    are_known_to_all: bool,
-    /// In that epoch this member had a link to one that knows none.
-    has_met_apache: bool,
-    /// Until when members may have served under an earlier leader than this one.
-    past_until: Instant,
-    /// When an observer master has last touched the sessions of lost observers.
-    vouched_at: Instant,
-    /// The leader of this epoch has got all touches before this expiry time.
-    acknowledged: Option<(Epoch, Instant)>,
-    /// On a leader, for sessions without an owner: the member that has reported them; `None` if several have.
-    claims: BTreeMap<SessionId, Option<ServerId>>,
-    reporter: Option<LinkId>,
+    /// For each shard: a quorum has its touches up to then.
+    shared: Vec<Instant>,
+    /// Reports that the leader had at that time. They are shared once a quorum has followed it since.
+    unshared: VecDeque<(Instant, Vec<Instant>)>,
+    pub touches: TouchRecord,
 }
 
 /// The requests for a lease on one link to the leader.
@@ -70,6 +51,8 @@ pub struct LeaseRequests {
     unanswered: VecDeque<LeaseRequest>,
     /// When this server has last asked on its own behalf.
     last: Instant,
+    /// When it asked for the first lease that it has got.
+    first: Option<Instant>,
     /// The next request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
 }
@@ -78,28 +61,19 @@ struct LeaseRequest {
     at: Instant,
     /// [`Leases::through`] at that time.
     through: Vec<Instant>,
-    /// The oldest of these, in expiry time.
-    confirmed: Instant,
     /// An observer that waits for the answer.
     observer: Option<LinkId>,
 }
 
-// Renewal.
 impl Leases {
-    pub fn new(shard_count: u16, now: Instant) -> Leases {
-        Leases { through: vec![now; usize::from(shard_count)], ..Leases::default() }
+    pub fn new(me: ServerId, shard_count: u16, now: Instant) -> Leases {
+        let (through, touches) = (vec![now; usize::from(shard_count)], TouchRecord::new(me, now));
+        let (shared, unshared) = (through.clone(), VecDeque::new());
+        Leases { through, shortest_ms: None, led: Instant::default(), shared, unshared, touches }
     }
 
     fn all_through(&self) -> Instant {
         self.through.iter().copied().min().unwrap_or_default()
-    }
-
-    pub fn are_known_to_all(&self) -> bool {
-        self.are_known_to_all
-    }
-
-    pub fn has_met_apache(&self) -> bool {
-        self.has_met_apache
     }
 
     pub fn on_shard_report(&mut self, shard: ShardId, through: Instant) {
@@ -116,7 +90,11 @@ impl Leases {
         let last = following.lease_requests.last;
         let waited_ms = now.millis_since(last);
         let apache_ms = self.shortest_ms.map_or(u64::MAX, |ms| ms.max(0) as u64 / APACHE_REQUESTS_PER_TIMEOUT);
-        let least_ms = if following.learner.leader_lacks_leases() { apache_ms.min(APACHE_EVERY_MS_MAX) } else { 0 };
+        let least_ms = if following.learner.leader_ability() == Ability::PlainZab {
+            apache_ms.min(APACHE_EVERY_MS_MAX)
+        } else {
+            0
+        };
         let has_news = self.all_through() > last;
         following.is_live() && waited_ms >= least_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
     }
@@ -148,13 +126,13 @@ impl Leases {
             logs_moves: false,
             awaits_moves: !settings.observer && observers.is_none(),
             takes_back: false,
+            shares_touches: true,
             has_keeper_writes: true,
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
             through: self.through.clone(),
-            confirmed: cx.core.sessions.clock.confirmed(),
             observer,
         });
         if observer.is_none() {
@@ -174,13 +152,12 @@ impl Leases {
         cx: &mut Context<'_>,
     ) {
         let expiring = following.learner.take_expiring();
-        let Some(LeaseRequest { at, through, confirmed, observer }) = following.lease_requests.unanswered.pop_front()
-        else {
+        let Some(LeaseRequest { at, through, observer }) = following.lease_requests.unanswered.pop_front() else {
             return;
         };
         // Apache's servers answer as long as they take themselves for the leader. Their successor waits for as long.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
-        let is_apache = following.learner.leader_lacks_leases();
+        let is_apache = following.learner.leader_ability() == Ability::PlainZab;
         // Their observer masters pass the request on at once, but touches only every half tick.
         let is_second_hand = following.leader() != leader;
         let lag_ms = if is_second_hand && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
@@ -188,9 +165,18 @@ impl Leases {
             let learners = following.master().learners_mut();
             cx.steps.master(|out| learners.grant(link, terms, out));
         }
-        (self.are_known_to_all, self.has_met_apache) = (!terms.is_mixed, is_apache);
         self.led = self.led.max(at.minus_ms(terms.age_ms));
-        self.acknowledged = Some((following.epoch(), confirmed));
+        // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
+        if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
+            self.unshared = [(self.led, through.iter().map(|through| self.led.min(*through)).collect())].into();
+        }
+        // Without an age, the leader and this member are a quorum.
+        self.unshared.truncate(UNANSWERED_MAX);
+        self.unshared.push_back((if terms.age_ms == 0 { at } else { cx.now.mono }, through.clone()));
+        // The summary must have all that the shards have served under earlier leaders.
+        if self.all_through() > *following.lease_requests.first.get_or_insert(at) && !is_apache && !is_second_hand {
+            cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
+        }
         expiring.iter().filter(|all| !all.is_empty()).for_each(|all| disconnect_expiring(all, cx));
         let reported =
             |shard: usize| if expiring.is_none() { Instant::default() } else { through[shard].minus_ms(lag_ms) };
@@ -204,20 +190,50 @@ impl Leases {
             && leader.led() > self.led
         {
             self.led = leader.led();
-            self.tell_shards(|_| self.led, service, cx);
+            self.tell_shards(|_| leader.led(), service, cx);
         }
     }
 
-    /// The service has changed. Until the leader has answered, no client is granted its session.
-    pub fn begin(&self, service: Service, cx: &mut Context<'_>) {
+    /// This leader has relayed all that its shards have reported.
+    pub fn on_relayed(&mut self, now: Instant) {
+        self.unshared.truncate(UNANSWERED_MAX);
+        self.unshared.push_back((now, self.through.clone()));
+    }
+
+    pub fn on_role_ended(&mut self) {
+        self.unshared.clear();
+        self.touches.end_term();
+    }
+
+    /// The service has changed, so no connection is left. Until the leader has answered, no client gets its session.
+    pub fn begin(&mut self, me: ServerId, service: Service, cx: &mut Context<'_>) {
+        self.shared.fill(cx.now.mono);
+        self.touches.note_contact(me, cx.now.mono);
         self.tell_shards(|_| Instant::default(), service, cx);
     }
 
-    fn tell_shards(&self, reported: impl Fn(usize) -> Instant, service: Service, cx: &mut Context<'_>) {
-        for shard in (0..cx.core.settings.shard_count).filter(|_| service == Service::Everybody) {
-            let lease = Lease { reported: reported(usize::from(shard)), led: self.led };
-            cx.out.mail.push((ShardId(shard), ToShard::Lease(lease)));
+    fn tell_shards(&mut self, reported: impl Fn(usize) -> Instant, service: Service, cx: &mut Context<'_>) {
+        assert!(self.led <= cx.now.mono, "a quorum is confirmed for the future");
+        while let Some((_, through)) = self.unshared.pop_front_if(|(at, _)| *at <= self.led) {
+            self.shared.iter_mut().zip(through).for_each(|(shared, through)| *shared = through.max(*shared));
         }
+        for (shard, shared) in self.shared.iter().enumerate().filter(|_| service == Service::Everybody) {
+            let lease = Lease { reported: reported(shard), led: self.led.min(shared.plus_ms(UNSHARED_MS_MAX)) };
+            cx.out.mail.push((ShardId(shard as u16), ToShard::Lease(lease)));
+        }
+    }
+
+    /// A learner has joined with its clients, and repeats the touches that no quorum may have. To repeat older ones would
+    /// prolong dead clients' sessions. A new leader also lacks the timeouts that have grown since a session's creation.
+    pub fn claim_sessions(&self, following: &mut Following, has_grown: impl Fn(Origin) -> bool, core: &Core) {
+        let since = self.shared.iter().copied().fold(self.led, Instant::min);
+        let is_due = |session| {
+            core.sessions
+                .client_of(session)
+                .is_some_and(|it| has_grown(it) || self.touches.may_be_touched_since(session, since))
+        };
+        let due = core.sessions.table.iter().filter(|(session, _)| is_due(*session));
+        following.touch(due.filter_map(|(session, _)| Some((session, core.sessions.table.live_timeout_ms(session)?))));
     }
 
     /// The last time at which a quorum is known to have followed the leader.
@@ -228,112 +244,6 @@ impl Leases {
     /// Whether this member has had no news of a quorum for longer than the shortest lease.
     pub fn is_out_of_touch(&self, now: Instant) -> bool {
         now.millis_since(self.led) > limits::LEASE_FLOOR_MS
-    }
-}
-
-// Expiry.
-impl Leases {
-    /// On a leader: ends the sessions whose clients are sure to have been silent for their timeout.
-    pub fn expire_global_sessions(&mut self, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        self.check_earlier_leader(leader, settings, cx.now.mono);
-        let core = &mut *cx.core;
-        let (learners, now) = (leader.learners(), core.sessions.clock.now());
-        let through = core.sessions.clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
-        let past_ms = cx.now.mono.millis_since(self.past_until);
-        let unleased_ms = if learners.were_mixed() { 2 * (settings.sync_ms() + settings.tick_ms) } else { 0 };
-        core.sessions.table.postpone_each(through, now, |sessions, session| {
-            let (owner, timeout_ms) =
-                (sessions.owner(session), sessions.longest_timeout_ms(session).unwrap_or(0).max(0) as u64);
-            let stopped_ms = match (owner, self.claims.get(&session)) {
-                (Some(Owner::Conn(_)), _) => return false,
-                (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),
-                (Some(Owner::Member(server)), _) => learners.stopped_ms(|_, other| other == server),
-                (None, Some(Some(server))) if mark("a kept session has been claimed") => {
-                    learners.stopped_ms(|_, other| other == *server)
-                }
-                // Its client may have kept its connection to any member through the election.
-                (None, _) => learners.stopped_ms(|_, _| true),
-            };
-            // No lease outlasts a timeout from the last touch that was reported, and no client trusts an answer for
-            // longer than two thirds of one.
-            let silent_ms = sessions.last_touch(session).map_or(0, |at| now.millis_since(at));
-            let is_over = silent_ms > timeout_ms + (timeout_ms * 3 / 4).max(limits::LEASE_FLOOR_MS) + unleased_ms;
-            let may_be_served =
-                stopped_ms.is_some_and(|ms| ms <= timeout_ms) && !(is_over && mark("expiry has an upper bound"));
-            let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
-            may_be_served || !is_claimed && past_ms <= timeout_ms
-        });
-        core.expire_sessions(through, cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
-    }
-
-    /// On a leader: the bytes that are handled next come from this link.
-    pub fn on_learner_bytes(&mut self, link: LinkId) {
-        self.reporter = Some(link);
-    }
-
-    /// On a leader: a learner reports these touches.
-    pub fn on_reported(&mut self, sessions: Vec<(SessionId, i32)>, leader: &Leader, core: &mut Core) {
-        let server =
-            leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter).map(|(_, server)| server);
-        for (session, timeout_ms) in sessions {
-            core.sessions.table.vouch(session, core.sessions.clock.now(), Some(timeout_ms));
-            if core.sessions.table.owner(session).is_none() && core.sessions.table.contains(session) {
-                self.claims.entry(session).or_insert(server).take_if(|first| Some(*first) != server);
-            }
-        }
-    }
-
-    pub fn forget_claims(&mut self) {
-        self.claims.clear();
-    }
-
-    /// A learner has joined with its clients. It touches their sessions, because the lease counts on the leader's knowing
-    /// of all touches. In the same epoch only the new ones are due: each return would prolong a dead client's session.
-    pub fn claim_sessions(&self, following: &mut Following, core: &Core) {
-        let since = self.acknowledged.filter(|(epoch, _)| *epoch == following.epoch()).map(|(_, through)| through);
-        let here = core.sessions.table.iter().filter(|(session, _)| {
-            core.sessions.client_of(*session).is_some() && core.sessions.table.last_touch(*session) >= since
-        });
-        following.touch(here.filter_map(|(session, _)| Some((session, core.sessions.table.live_timeout_ms(session)?))));
-    }
-
-    /// Notes whether members may still be serving under an earlier leader.
-    fn check_earlier_leader(&mut self, leader: &mut Leader, settings: &EnsembleSettings, now: Instant) {
-        let is_absent = |id: &&_| **id != settings.me && !leader.learners().has_live(**id);
-        let absent = settings.view.members.keys().filter(is_absent).count() as u64;
-        // One may be the old leader, and another one may follow it to its end.
-        let apache_ms = absent.min(2) * (settings.sync_ms() + settings.tick_ms);
-        let led_ms = leader.established_ms(now);
-        if led_ms >= apache_ms {
-            leader.set_after_mixed(false);
-        }
-        (self.are_known_to_all, self.has_met_apache) = (!leader.is_mixed(), leader.learners().are_mixed());
-        if leader.is_after_mixed() || led_ms <= limits::LEASE_FLOOR_MS {
-            self.past_until = now;
-        }
-    }
-
-    /// An observer master cannot hold an expiry back. While an observer is silent, the leader sees that its reports are
-    /// old. Once its link has ended, the master reports its sessions as touched. Does nothing in other roles.
-    pub fn vouch_for_lost_observers(&mut self, role: &mut Role, cx: &mut Context<'_>) {
-        let Role::Following(following) = role else { return };
-        let lost = following.observers().map(|observers| observers.lingering_links()).unwrap_or_default();
-        if lost.is_empty() || cx.now.mono.millis_since(self.vouched_at) < VOUCH_EVERY_MS {
-            return;
-        }
-        self.vouched_at = cx.now.mono;
-        let sessions = &mut cx.core.sessions.table;
-        for (session, _) in Vec::from_iter(sessions.iter()) {
-            let owner = sessions.owner(session);
-            if let Some((link, _)) = lost
-                .iter()
-                .find(|(link, server)| owner == Some(Owner::Learner(*link)) || owner == Some(Owner::Member(*server)))
-            {
-                // The observer's next links have other clients, and must not keep this session alive.
-                sessions.set_owner(session, Some(Owner::Learner(*link)));
-                following.touch(sessions.live_timeout_ms(session).map(|timeout_ms| (session, timeout_ms)));
-            }
-        }
     }
 }
 

@@ -12,27 +12,32 @@
 //!
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 
+use std::collections::BTreeSet;
+
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit, ToShard};
 use ringkeeper_state::session::{LocalSessions, Owner};
-use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{ErrorCode, Instant, Origin, SessionId, ShardId, Xid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::peer::Forwarded;
-use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
+use ringkeeper_wire::codec::request::{self, CreateRequest, MultiOp};
 use ringkeeper_wire::codec::{Reader, Writer};
+use ringkeeper_wire::marks::mark;
 
 use super::grants::Grants;
+use super::requests::{Request, Requester, Requests, State};
 use super::shutdown::Shutdown;
 use crate::replica::EnsembleSettings;
 use crate::replica::core::cut::CutSession;
 use crate::replica::core::{Admitted, Core};
 use crate::replica::member::events::Context;
-use crate::replica::member::learner::forwarding::{Forwarding, PendingSync};
+use crate::replica::member::learner::forwarding::creation;
 use crate::replica::member::role::Role;
 
 pub struct Clients {
     pub grants: Grants,
+    /// The open connections with a longer timeout than their sessions were opened with.
+    pub longer: BTreeSet<Origin>,
     service: Service,
     /// Sessions that only this member knows.
     local: LocalSessions,
@@ -44,6 +49,7 @@ impl Clients {
     pub fn new(tick_ms: u64) -> Clients {
         Clients {
             grants: Grants::default(),
+            longer: BTreeSet::new(),
             service: Service::Nobody,
             local: LocalSessions::new(tick_ms),
             shutdown: None,
@@ -68,6 +74,7 @@ impl Clients {
     pub(super) fn change_service(&mut self, service: Service, cx: &mut Context<'_>) {
         self.service = service;
         self.local.clear();
+        self.longer.clear();
         if service == Service::Everybody {
             cx.core.release(cx.out);
         }
@@ -86,10 +93,11 @@ impl Clients {
     }
 
     /// Tells the shard if a client asks for a longer timeout than its session was opened with.
-    pub fn tell_opening_timeout(&self, connect: &Connect, cx: &mut Context<'_>) {
+    pub fn tell_opening_timeout(&mut self, connect: &Connect, cx: &mut Context<'_>) {
         let Connect { origin, session, .. } = *connect;
         let opened_ms = cx.core.sessions.table.timeout_ms(session).or_else(|| self.local.opened_ms(session));
         if let Some(timeout_ms) = opened_ms.filter(|opened_ms| *opened_ms < connect.timeout_ms) {
+            self.longer.insert(origin);
             cx.out.mail.push((origin.shard, ToShard::Opened { conn: origin.conn, timeout_ms }));
         }
     }
@@ -99,7 +107,7 @@ impl Clients {
         &mut self,
         connect: &Connect,
         role: &Role,
-        forwarding: &mut Forwarding,
+        requests: &mut Requests,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) -> bool {
@@ -115,12 +123,12 @@ impl Clients {
             if let Some(before) = self.local.renew(session, timeout_ms, origin, core.sessions.clock.now()) {
                 disconnect(before, role, cx);
             }
-            self.grants.grant_local(connect, forwarding, cx);
+            self.grants.grant_local(connect, requests, cx);
             return true;
         }
         if self.local.is_upgrading(session) {
             // The leader may not have ordered its createSession yet, and would say that there is no such session.
-            forwarding.hold(connect.clone());
+            requests.push(Requester::Client(origin).handshake(session, timeout_ms), State::Held);
             return true;
         }
         false
@@ -131,7 +139,7 @@ impl Clients {
         &mut self,
         connect: &Connect,
         role: &Role,
-        forwarding: &mut Forwarding,
+        requests: &mut Requests,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
@@ -146,7 +154,7 @@ impl Clients {
             }
             return disconnect(origin, role, cx);
         }
-        if !self.connect_locally(connect, role, forwarding, settings, cx) {
+        if !self.connect_locally(connect, role, requests, settings, cx) {
             // Another member's session may just not have reached this one.
             let is_own = cx.core.sessions.ids.has_given(session);
             cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
@@ -156,6 +164,9 @@ impl Clients {
     /// A connection is gone. Its session waits without an owner for the next one, or for its expiry.
     pub fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
         self.local.release(session, origin);
+        if self.longer.contains(&origin) && mark("a closed connection claims no timeout") {
+            self.longer.remove(&origin);
+        }
         // A server that also knows other members' clients keeps the owner until the session is renewed: a request may
         // still be on its way from the member where the client was before, and must be seen to come too late.
         if !role.orders() && !role.is_observer_master() {
@@ -174,7 +185,7 @@ impl Clients {
         &mut self,
         submit: &Submit,
         role: &mut Role,
-        forwarding: &mut Forwarding,
+        requests: &mut Requests,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) -> Option<ErrorCode> {
@@ -184,38 +195,46 @@ impl Clients {
         if !settings.local_sessions_upgrading {
             return Some(ErrorCode::EphemeralOnLocalSession);
         }
-        self.upgrade(submit.session, role, forwarding, cx);
+        self.upgrade(submit.session, role, requests, cx);
         None
     }
 
-    fn upgrade(&mut self, session: SessionId, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+    fn upgrade(&mut self, session: SessionId, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         let (core, now) = (&mut cx.core, cx.now);
         let timeout_ms = self.local.upgrade(session).expect("a local session");
         if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
             tracing::info!(%session, left_out, "a local session becomes global");
         }
-        if role.orders() {
-            return self.order_upgrade(session, timeout_ms, cx);
-        }
-        forwarding.create_session(session, timeout_ms, None, role.learner(), cx);
+        self.submit_upgrade(session, timeout_ms, role, requests, cx);
     }
 
     /// The session is an upgrading one again.
-    pub fn repeat_upgrade(&mut self, cut: &CutSession, forwarding: &mut Forwarding, core: &Core) {
+    pub fn repeat_upgrade(&mut self, cut: &CutSession, core: &Core) {
         let CutSession { session, origin, opened_ms, live_ms } = *cut;
         self.local.open(session, opened_ms, origin, core.sessions.clock.now());
         self.local.renew(session, live_ms, origin, core.sessions.clock.now());
         self.local.upgrade(session);
-        forwarding.repeat_upgrade(session, opened_ms);
     }
 
-    /// On the leader: logs a session whose upgrade has begun.
-    pub fn order_upgrade(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+    /// Gets a session whose upgrade has begun into the log.
+    pub fn submit_upgrade(
+        &mut self,
+        session: SessionId,
+        timeout_ms: i32,
+        role: &mut Role,
+        requests: &mut Requests,
+        cx: &mut Context<'_>,
+    ) {
+        let upgrade = creation(session, timeout_ms, Origin::ELSEWHERE);
+        if !role.orders() {
+            return requests.send(upgrade, role.learner(), cx);
+        }
         let core = &mut *cx.core;
         core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
         self.finish_upgrade(session, core);
         let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);
         core.waiting.push(Entry { zxid, changes, answer: None });
+        requests.push(upgrade, State::Proposed(zxid));
     }
 
     /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
@@ -227,7 +246,7 @@ impl Clients {
     }
 
     /// The client of a local session ends it: no transaction, but its answer comes in line.
-    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, forwarding: &mut Forwarding, cx: &mut Context<'_>) {
+    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         let Submit { origin, session, xid, .. } = *submit;
         self.local.close(session);
         let kind = AnswerKind::Reply { xid, error: None, body: Body::None };
@@ -235,15 +254,17 @@ impl Clients {
             // No earlier answer is on its way, and nothing will be committed.
             return cx.core.answer_now(origin, kind, cx.out);
         }
-        if !forwarding.is_waiting(session) {
+        if !requests.is_waiting(session) {
             return cx.core.answer(origin, kind);
         }
         // The leader answers a sync behind all that was asked before it.
         let mut body = Vec::new();
         Writer(&mut body).string("/");
-        let request = Forwarded { session, cxid: xid, op: OpCode::Sync.code(), body: body.into() };
-        let pending = PendingSync::Client { session, origin, xid, body: Body::None };
-        forwarding.sync(request, AuthIds::default(), pending, role.learner(), cx);
+        requests.send(
+            Request::Sync(Submit { body: body.into(), ids: Default::default(), ..submit.clone() }),
+            role.learner(),
+            cx,
+        );
     }
 
     /// The operator ends a session. Returns whether it is a local one of this member.
@@ -317,9 +338,9 @@ pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
 /// create, create2, or a multi with one of them, that makes an ephemeral. Apache looks at no other operation
 /// (parity SE-43, SE-45).
 fn asks_for_ephemeral(submit: &Submit) -> bool {
-    match Request::decode(submit.op, Reader::new(&submit.body)) {
-        Ok(Request::Create(create)) => makes_ephemeral(&create),
-        Ok(Request::Multi(ops)) => {
+    match request::Request::decode(submit.op, Reader::new(&submit.body)) {
+        Ok(request::Request::Create(create)) => makes_ephemeral(&create),
+        Ok(request::Request::Multi(ops)) => {
             ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
         }
         Err(_) if submit.op == OpCode::Multi => {

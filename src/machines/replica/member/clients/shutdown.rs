@@ -4,7 +4,7 @@
 use ringkeeper_wire::base::{Instant, Origin};
 
 use super::sessions::disconnect;
-use crate::replica::member::epoch_change::plan::{HOLD_MS_MAX, PREPARE_MS_MAX};
+use crate::replica::member::epoch_change::plan::{PLAN_MS_MAX, PREPARE_MS_MAX};
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 use crate::replica::{EnsembleSettings, Replica};
@@ -13,7 +13,7 @@ use crate::replica::{EnsembleSettings, Replica};
 const DRAIN_MS_MAX: u64 = 5_000;
 
 /// How long a leader waits for its successor.
-const TRANSFER_MS_MAX: u64 = PREPARE_MS_MAX + HOLD_MS_MAX;
+const TRANSFER_MS_MAX: u64 = PREPARE_MS_MAX + PLAN_MS_MAX;
 
 pub enum Shutdown {
     Transferring { since: Instant },

@@ -14,6 +14,7 @@ use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::card::Key;
+use ringkeeper_zab::sessions::Hold;
 use ringkeeper_zab::{ElectionEffect, MeshEffect};
 
 use super::Member;
@@ -76,6 +77,7 @@ impl Member {
             return self.take_role(leader, LeaderChoice::Appointed, cx);
         }
         self.role = Role::Looking;
+        self.hold.iter_mut().for_each(Hold::on_plan_failed);
         core.telemetry.metrics.count(Counter::LookingCount);
         let durable = core.storage.durable().filter(|_| self.may_vote);
         let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
@@ -156,7 +158,7 @@ impl Member {
             return; // A server with a role decides again when it learns of a better leader, and keeps its role.
         }
         self.voting.on_decided(leader, cx);
-        if !self.election_hold.is_on() {
+        if self.hold.is_none() {
             self.serve_clients(Service::Nobody, cx); // Read-only clients now look for a server that has a leader.
         }
         self.take_role(leader, LeaderChoice::Elected, cx);
@@ -237,6 +239,7 @@ impl Member {
 
     /// The epoch has begun for this server, so its elections were a success.
     pub(super) fn on_epoch_begun(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        self.epoch_change.end_plan();
         self.voting.on_epoch_begun(epoch);
         self.dialler.on_epoch_begun();
         self.stalls.on_epoch_begun();
@@ -247,7 +250,7 @@ impl Member {
     /// Shows clients the epoch's first zxid, as Apache's leader does, unless they have seen more of the epoch already.
     /// That zxid carries no transaction.
     pub(super) fn release_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
-        self.check_election_hold(epoch, cx);
+        self.check_hold(epoch, cx);
         let (core, begin) = (&mut cx.core, epoch.begin());
         if begin > core.zxids.released {
             core.waiting.begin_epoch(begin);
@@ -268,8 +271,9 @@ impl Member {
         }
         self.false_alarms.tick(self.orders(), cx.now.mono);
         if self.is_in_epoch() {
-            self.clients.grants.tick(&self.forwarding, cx);
+            self.clients.grants.tick(self.leases.led(), &self.requests, cx);
         }
+        self.tick_touches(cx);
         match &mut self.role {
             Role::Leading(leader) => {
                 leader.set_timeout(self.false_alarms.timeout_ms());
@@ -284,7 +288,7 @@ impl Member {
     /// Gives the role up: its clients and links are closed, and the search for a leader begins.
     pub(super) fn leave_role(&mut self, why: &str, cx: &mut Context<'_>) {
         if !matches!(self.role, Role::Resting | Role::Looking) {
-            self.election_hold.stop_waiting();
+            self.hold = None;
             self.look_again(why, cx);
         }
     }
@@ -292,7 +296,13 @@ impl Member {
     /// As [`Member::leave_role`], where the cause is not in this server: its clients may wait for the next leader.
     pub(super) fn lose_leader(&mut self, why: &str, cx: &mut Context<'_>) {
         if !matches!(self.role, Role::Resting | Role::Looking) {
-            self.begin_election_hold(cx);
+            let is_new = self.hold.is_none();
+            let mut hold = self.take_hold(cx);
+            hold.on_plan_failed();
+            self.hold = (!is_new || !hold.is_over(cx.now.mono)).then_some(hold);
+            if is_new && (self.hold.is_some() || !self.leads() && self.is_in_epoch()) {
+                cx.core.sessions.table.forget_remote_owners();
+            }
             self.look_again(why, cx);
         }
     }
@@ -307,8 +317,9 @@ impl Member {
         self.voting.pause_after_lost_role(cx.now.mono);
         self.diagnostics.on_role_lost(why, cx.now);
         self.end_role(cx);
-        if self.election_hold.is_on() {
-            self.forwarding.on_deposed(cx);
+        if self.hold.is_some() {
+            self.epoch_change.abandon();
+            self.keep_requests(cx);
         } else {
             self.disconnect_all(cx);
         }
@@ -325,6 +336,8 @@ impl Member {
                 LastStep::Commit { zxid, record } => self.on_quorum(zxid, record, cx.core),
             }
         }
+        self.note_contacts(cx.now.mono);
+        self.leases.on_role_ended();
         if let Role::Leading(leader) = std::mem::replace(&mut self.role, Role::Resting) {
             self.learner_sync.set_uncommitted(leader.into_outstanding());
         }

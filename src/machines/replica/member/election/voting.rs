@@ -233,7 +233,7 @@ impl Voting {
 // The connections between election ports.
 impl Voting {
     /// Whether the server may be Apache's. Where the driver keeps no identity, ringkeepers have no stamp either.
-    pub fn seems_foreign(&self, server: ServerId) -> bool {
+    pub fn votes_like_apache(&self, server: ServerId) -> bool {
         self.credentials.keeps_identity() && self.mesh().is_unstamped(server)
     }
 

@@ -10,62 +10,41 @@
 //!   follower                                                          PING of the next epoch - dials the leader again
 //! ```
 //!
-//! Reads are served all the time: shards show what is committed, and that does not change. Whatever needs the leader is
-//! held. A request that a follower has forwarded and not got back was never ordered, because all that was ordered came
-//! before that PING; so the follower sends it again in the new epoch, everything in its old order. An observer that
-//! learns from a follower goes the same way right behind it, and may have to dial more than once.
+//! For clients this is an election that starts early: they wait in the same hold (`clients/hold.rs`), and if the plan
+//! fails, they go on waiting for the election. An observer that learns from a follower goes the same way right behind
+//! it, and may have to dial more than once.
 //!
 //! To Apache's members that PING is one like any other. They lose their leader, disconnect their clients and vote, and
 //! find the leader where it was. If they are too many for it to lead without them, it votes with them.
-//!
-//! Clients do not wait for ever: if the new epoch takes too long, or comes with another lineage, this is the end of a
-//! role like any other. So it is if another epoch begins than the one announced, as for a follower that was paused
-//! meanwhile: its clients may have gone on elsewhere, and their old requests here must not be ordered behind that.
 
 pub mod homes;
 pub mod plan;
 
 use homes::send_session_homes;
-use plan::Overdue;
 use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::{Epoch, ServerId};
+use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
-use super::clients::election_hold::Doubt;
 use super::events::Context;
 use super::role::Role;
 use crate::replica::core::{Core, Restore};
 
 impl Member {
     pub(super) fn tick_epoch_change(&mut self, cx: &mut Context<'_>) {
-        match self.epoch_change.tick(&self.role, &self.settings, cx) {
-            None => {}
-            Some(Overdue::NewEpoch) => {
-                tracing::warn!(code = "RK3105", "the new epoch is long in coming: clients are hung up on");
-                self.disconnect_all(cx);
-            }
-            // This follower was asked to lead next, and the leader has not come back to it.
-            Some(Overdue::OldEpoch) if !self.leads() => self.resume_clients(cx),
+        if self.epoch_change.tick(&self.role, &self.settings, cx) {
             // Requests of learners have been dropped meanwhile. The learners know only when their links end.
-            Some(Overdue::OldEpoch) => self.leave_role("the end of the epoch gets no quorum", cx),
+            self.lose_leader("the end of the epoch gets no quorum", cx);
         }
     }
 
-    /// At the end of a turn: the old epoch may be done, or the new one may have begun.
+    /// At the end of a turn: the old epoch may be done.
     pub(super) fn continue_epoch_change(&mut self, cx: &mut Context<'_>) {
         if cx.core.restore.is_under_way() && self.check_restore(cx.core) {
-            self.epoch_change.hold_clients(cx.now.mono);
+            self.epoch_change.plan(cx.now.mono);
         }
-        if !self.epoch_change.holds_clients() {
-            return;
-        }
-        match (self.epoch_change.announced(), &mut self.role) {
-            (None, Role::Leading(_)) => self.end_epoch_when_done(cx),
-            (None, Role::Following(following)) if self.forwarding.is_idle() => {
-                self.epoch_change.say_prepared(self.settings.me, &following.learner, cx);
-            }
-            (Some(_), role) if role.is_in_epoch() => self.resume_clients(cx),
-            _ => {}
+        if self.epoch_change.is_planned() {
+            self.end_epoch_when_done(cx);
         }
     }
 
@@ -92,57 +71,26 @@ impl Member {
 
     /// The leader says that nothing more comes in this epoch, and that `next` begins.
     pub(super) fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
-        let is_unprepared = successor == Some(self.settings.me) && !self.forwarding.is_idle();
-        let serves = self.service() == Service::Everybody && !self.election_hold.is_on();
-        if is_unprepared || !self.epoch_change.holds_clients() && !serves {
+        let epoch = Some(self.role.following().epoch());
+        if !self.hold.as_ref().map_or(self.service() == Service::Everybody, |hold| hold.announced == epoch) {
             self.voting.appoint(successor);
-            return self.leave_role("the leader begins a new epoch", cx);
+            return self.lose_leader("the leader begins a new epoch", cx);
         }
         tracing::info!(epoch = next.0, "the leader begins a new epoch");
-        self.epoch_change.hold_clients(cx.now.mono);
-        self.election_hold.on_announced(self.role.following().are_moves_logged());
-        self.forwarding.forget_observers(); // The observers will send their requests again, too.
+        self.moves.were_missed |= self.leader_ability() < Ability::LogsMoves;
         self.restart_role(next, successor, cx);
     }
 
     /// The role ends, and begins again once the disk is at rest.
     fn restart_role(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
+        let mut hold = self.take_hold(cx);
+        hold.announce(next, self.epoch_change.plan(cx.now.mono).end(&self.settings));
+        self.hold = Some(hold);
         self.epoch_change.announce(next, successor, &mut self.role, cx);
         self.dialler.keep_master();
         self.end_role(cx);
+        self.keep_requests(cx);
         self.look_when_at_rest(cx);
-    }
-
-    /// An epoch begins, before clients are let in. If it is another than the one announced, they have waited in vain.
-    pub(super) fn check_announced(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
-        if let Some(announced) = self.epoch_change.announced().filter(|announced| *announced != epoch) {
-            tracing::warn!(
-                code = "RK3105",
-                epoch = epoch.0,
-                announced = announced.0,
-                "another epoch begins than the one announced: clients are hung up on"
-            );
-            self.disconnect_all(cx);
-        }
-    }
-
-    /// The wait is over: the mail that was held is handled now.
-    fn resume_clients(&mut self, cx: &mut Context<'_>) {
-        let is_new_epoch = self.epoch_change.announced().is_some();
-        let held = self.epoch_change.finish(cx.now.mono);
-        if is_new_epoch {
-            // A leader that has died while it announced the epoch may not have told its successor of the homes.
-            self.election_hold.disconnect_doubtful(Doubt::Moved, cx);
-            self.forwarding.drop_orphans(&self.clients, cx);
-            match &mut self.role {
-                Role::Following(following) => {
-                    self.leases.claim_sessions(following, cx.core);
-                    self.forwarding.resend(&mut following.learner, cx);
-                }
-                role => self.barriers.ask_again(role, &mut self.forwarding, cx),
-            }
-        }
-        self.route_held_mail(held, cx);
     }
 }
 
@@ -160,11 +108,11 @@ impl Member {
     fn check_restore(&self, core: &mut Core) -> bool {
         const UNKNOWN: &str = "The leader has lost its quorum. The next leader decides whether the ensemble has the old data \
                                or the backup; send the snapshot to it again";
-        let keeps_leading = self.leads() || (self.epoch_change.holds_clients() && !self.is_in_epoch());
+        let keeps_leading = self.leads() || (self.epoch_change.is_planned() && !self.is_in_epoch());
         let outcome = match core.restore {
             Restore::Waiting(_) if keeps_leading => return self.orders(),
             Restore::Waiting(_) => Err("Nothing was changed: this server has stopped leading"),
-            Restore::Writing if !self.leads() || !self.epoch_change.holds_clients() => Err(UNKNOWN),
+            Restore::Writing if !self.leads() || !self.epoch_change.is_planned() => Err(UNKNOWN),
             Restore::Spreading(zxid) if self.orders() => Ok(zxid),
             Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),
             _ => return false,
@@ -182,6 +130,7 @@ impl Member {
             Restore::Waiting(_) => {
                 self.serve_clients(Service::Nobody, cx);
                 cx.core.release(cx.out);
+                self.requests.forget_answered(cx.core);
                 cx.core.swap_for_backup(cx.out);
                 self.forget_lineage(cx);
                 cx.core.storage.set_lineage_aside(cx.out);

@@ -1,31 +1,27 @@
-//! When a planned epoch is due, how far it has come, and the clients' mail that is held for it.
+//! When a planned epoch is due, and how far it has come.
 //!
 //! - *Rollover.* An epoch has room for 2^32 - 1 transactions, and long before that its leader begins another one.
 //! - *A later promise.* A voter has promised a later epoch to a server that never came to lead it, and cannot follow
 //!   before the ensemble has caught up with that number.
-//! - *Leadership transfer.* This has two steps in front. The successor stops forwarding and waits for its answers,
-//!   because it cannot send requests to itself again later; its word that it is prepared also shows that it is alive.
+//! - *Leadership transfer.* This has two steps in front. The successor is asked, which shows that it is alive.
 //!   And the leader tells it where each session's client is (`homes.rs`). The safety of the lineage depends on neither:
 //!   the successor gathers promises and compares lineages like every leader. `codec::succession` has the packets.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ringkeeper_state::mail::ToReplica;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
-use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
 
 use crate::replica::EnsembleSettings;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
-/// How long clients wait for the new epoch, unless `syncLimit` is shorter: nobody is served without a leader for longer
-/// than that. It takes some ten round trips and synced writes.
-pub const HOLD_MS_MAX: u64 = 1_000;
+/// How long a plan lasts, unless `syncLimit` is shorter. A member that has not taken its new role by then votes.
+pub const PLAN_MS_MAX: u64 = 1_000;
 
-/// A successor that answers later than this is not believed: it does not hold its clients much longer.
-pub const PREPARE_MS_MAX: u64 = HOLD_MS_MAX / 2;
+/// A successor that answers later than this is not believed: it does not expect learners much longer.
+pub const PREPARE_MS_MAX: u64 = PLAN_MS_MAX / 2;
 
 /// At this counter the new epoch begins whether learners are ready or not.
 const COUNTER_URGENT: u32 = 0xf800_0000;
@@ -45,90 +41,78 @@ fn outgrown_pause_ms(skipped: i64) -> u64 {
 
 #[derive(Default)]
 pub struct EpochChange {
-    /// While clients wait for a new epoch.
-    hold: Option<Box<Hold>>,
+    plan: Option<Plan>,
     /// Learners that were sent this epoch in advance. The next planned epoch waits for them, because a learner that
-    /// misses one must disconnect its clients.
+    /// misses one may have to disconnect its clients.
     told: BTreeSet<ServerId>,
     /// Since when the leader's epoch is used up and could end.
     used_up_since: Option<Instant>,
     /// Until then no epoch is ended for a voter's later promise.
     outgrown_pause_end: Instant,
-    /// The follower that this leader has asked to lead next, and when.
+    /// The follower that was asked to lead next, and when.
     asked: Option<(ServerId, Instant)>,
 }
 
-struct Hold {
+pub struct Plan {
     began: Instant,
     /// The epoch that comes next, once the old one has ended for this server.
     next: Option<Epoch>,
     /// Its leader, if that is not the present one.
     successor: Option<ServerId>,
-    /// Bounded, because shards limit what each connection, and all together, may have under way.
-    mail: Vec<ToReplica>,
 }
 
-/// What clients have waited for too long.
-pub enum Overdue {
-    /// Its end.
-    OldEpoch,
-    /// Its beginning.
-    NewEpoch,
+impl Plan {
+    pub fn end(&self, settings: &EnsembleSettings) -> Instant {
+        self.began.plus_ms(PLAN_MS_MAX.min(settings.sync_ms()))
+    }
 }
 
 impl EpochChange {
-    pub fn holds_clients(&self) -> bool {
-        self.hold.is_some()
+    /// A leader orders nothing new meanwhile.
+    pub fn is_planned(&self) -> bool {
+        self.plan.is_some()
     }
 
-    /// Whether clients are held, and no next epoch is announced yet. A leader orders nothing new meanwhile.
-    pub fn is_old_epoch_ending(&self) -> bool {
-        self.hold.as_ref().is_some_and(|hold| hold.next.is_none())
+    /// Whether a successor has been asked within this time.
+    pub fn is_asked(&self, within_ms: u64, now: Instant) -> bool {
+        self.asked.is_some_and(|(_, at)| now.millis_since(at) <= within_ms)
     }
 
-    /// Whether clients are held, or a successor has been asked and may still answer.
     pub fn is_under_way(&self, now: Instant) -> bool {
-        self.holds_clients() || self.asked.is_some_and(|(_, at)| now.millis_since(at) <= PREPARE_MS_MAX)
+        self.is_planned() || self.is_asked(PREPARE_MS_MAX, now)
     }
 
     pub fn announced(&self) -> Option<Epoch> {
-        self.hold.as_ref()?.next
+        self.plan.as_ref()?.next
     }
 
     pub fn successor(&self) -> Option<ServerId> {
-        self.hold.as_ref()?.successor
+        self.plan.as_ref()?.successor
     }
 
     /// The leader of the planned epoch; `None` if none is planned.
     pub fn next_leader(&self, present: ServerId) -> Option<ServerId> {
-        self.hold.as_ref().map(|hold| hold.successor.unwrap_or(present))
+        self.plan.as_ref().map(|plan| plan.successor.unwrap_or(present))
     }
 
-    /// Clients wait from now on, if they do not already.
-    pub fn hold_clients(&mut self, now: Instant) {
-        self.hold.get_or_insert_with(|| Box::new(Hold { began: now, next: None, successor: None, mail: Vec::new() }));
+    /// The plan, which the first call begins.
+    pub fn plan(&mut self, now: Instant) -> &mut Plan {
+        self.plan.get_or_insert(Plan { began: now, next: None, successor: None })
     }
 
-    /// # Panics
-    /// Unless [`EpochChange::holds_clients`]; so does [`EpochChange::finish`].
-    pub fn hold(&mut self, mail: ToReplica) {
-        self.hold.as_mut().expect("clients are held").mail.push(mail);
-    }
-
-    /// Begins a planned epoch if one is due, or says that the one under way takes too long.
-    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Option<Overdue> {
+    /// Begins a plan if one is due, and ends one that takes too long. Returns whether the old epoch has failed to end.
+    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> bool {
         let now = cx.now.mono;
-        let Some(hold) = &mut self.hold else {
+        let Some(plan) = &mut self.plan else {
             if matches!(role, Role::Leading(leader) if self.is_due(leader, cx.core.zxids.proposed, settings, now)) {
-                self.hold_clients(now);
+                self.plan(now);
             }
-            return None;
+            return false;
         };
         if cx.core.restore.is_writing() {
-            hold.began = Instant(now.0.saturating_sub(LAG_MS_MAX * 1000)); // A restore takes as long as the disk needs.
+            plan.began = now.minus_ms(LAG_MS_MAX); // A restore takes as long as the disk needs.
         }
-        let overdue = if hold.next.is_some() { Overdue::NewEpoch } else { Overdue::OldEpoch };
-        (now.millis_since(hold.began) > HOLD_MS_MAX.min(settings.sync_ms())).then_some(overdue)
+        self.plan.take_if(|plan| now > plan.end(settings)).is_some_and(|plan| plan.next.is_none())
     }
 
     fn is_due(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
@@ -161,8 +145,8 @@ impl EpochChange {
 
     /// Whether the leader's epoch is to end, and everything in it is committed and on disk.
     pub fn may_end_epoch(&self, leader: &Leader, cx: &Context<'_>) -> bool {
-        let Some(hold) = self.hold.as_ref().filter(|hold| hold.next.is_none()) else { return false };
-        let waits_for_all = cx.now.mono.millis_since(hold.began) < LAG_MS_MAX;
+        let Some(plan) = self.plan.as_ref().filter(|plan| plan.next.is_none()) else { return false };
+        let waits_for_all = cx.now.mono.millis_since(plan.began) < LAG_MS_MAX;
         cx.core.storage.journal.is_idle() && cx.core.proposals.unsent.is_empty() && leader.is_done(waits_for_all)
     }
 
@@ -178,25 +162,17 @@ impl EpochChange {
             self.told = learners.servers().map(|(_, server)| server).collect();
         }
         // A learner that is still on its way into this epoch would miss the announcement of another.
-        if mark("a later promise waits for the learners of a planned epoch") {
-            self.outgrown_pause_end = self.outgrown_pause_end.max(cx.now.mono.plus_ms(HOLD_MS_MAX));
-        }
-        if let Some(hold) = &mut self.hold {
-            (hold.next, hold.successor) = (Some(next), successor);
-        }
+        self.outgrown_pause_end = self.outgrown_pause_end.max(cx.now.mono.plus_ms(PLAN_MS_MAX));
+        let plan = self.plan(cx.now.mono);
+        (plan.next, plan.successor) = (Some(next), successor);
     }
 
-    /// Clients wait no longer. Returns their mail.
-    pub fn finish(&mut self, now: Instant) -> Vec<ToReplica> {
-        let hold = self.hold.take().expect("clients are held");
-        let waited_ms = now.millis_since(hold.began);
-        tracing::info!(waited_ms, held = hold.mail.len(), "clients go on in the new epoch");
-        hold.mail
+    pub fn end_plan(&mut self) {
+        self.plan = None;
     }
 
-    /// All clients are disconnected.
     pub fn abandon(&mut self) {
-        self.hold = None;
+        self.end_plan();
         self.told.clear();
     }
 
@@ -232,19 +208,15 @@ impl EpochChange {
         Ok(successor)
     }
 
-    /// On the successor: tells the leader, once, that all its earlier requests are answered.
-    pub fn say_prepared(&mut self, me: ServerId, learner: &Learner, cx: &mut Context<'_>) {
-        if let Some(hold) = self.hold.as_mut().filter(|hold| hold.successor.is_none()) {
-            hold.successor = Some(me);
-            cx.steps.learner(|out| learner.say_prepared(out));
-        }
+    pub fn agree_to_lead(&mut self, me: ServerId, learner: &Learner, cx: &mut Context<'_>) {
+        self.asked = Some((me, cx.now.mono));
+        cx.steps.learner(|out| learner.say_prepared(out));
     }
 
     /// On the leader: the epoch ends, if this is the follower that was asked, and it has answered in time.
     pub fn on_successor_prepared(&mut self, successor: ServerId, now: Instant) {
         if self.asked.take_if(|(id, at)| *id == successor && now.millis_since(*at) <= PREPARE_MS_MAX).is_some() {
-            self.hold_clients(now);
-            self.hold.iter_mut().for_each(|hold| hold.successor = Some(successor));
+            self.plan(now).successor = Some(successor);
         }
     }
 }

@@ -3,13 +3,11 @@
 //!
 //! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
 
-pub mod after_pause;
 pub mod learner_sync;
 pub mod rejoins;
 
 use std::net::IpAddr;
 
-use after_pause::Deferred;
 use learner_sync::send_snapshot;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Service, Sizes};
@@ -20,8 +18,11 @@ use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_zab::{Elected, Leader, LeaderEffect, MasterEffect};
 
 use super::Member;
+use super::clients::expiry::Expiry;
+use super::clients::hold::Held;
+use super::clients::requests::Requester;
+use super::epoch_change::plan::PLAN_MS_MAX;
 use super::events::Context;
-use super::learner::forwarding::Requester;
 use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::{EpochFile, PeerEffect};
@@ -50,12 +51,11 @@ impl Member {
         };
         let (views, limits) = (self.views(), settings.learner_limits());
         let mut leader = cx.steps.leader(|out| Leader::new(elected, views, limits, cx.now.mono, out));
-        leader.set_after_mixed(!self.leases.are_known_to_all());
-        leader.set_keeper_voters(self.keeper_writes.voters());
+        leader.set_peers(self.peers.clone());
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
-        self.leases.forget_claims();
+        self.expiry = Expiry::default();
         cx.core.telemetry.proposal_sizes = Sizes::default();
     }
 
@@ -87,6 +87,7 @@ impl Member {
         tracing::info!(epoch = epoch.0, "leading: a quorum has this server's data");
         self.on_epoch_begun(epoch, cx);
         let core = &mut cx.core;
+        self.leases.touches.begin_term(cx.now.mono);
         // Parity SE-15.
         core.sessions.table.restart(core.sessions.clock.now());
         core.zxids.proposed = epoch.begin();
@@ -101,18 +102,18 @@ impl Member {
             tracing::warn!(code = "RK3204", %session, "ephemerals of a session that does not exist: closing it");
             core.end_session(session, Xid::default(), AnswerKind::Hangup, cx.now);
         }
-        self.check_announced(epoch, cx);
+        self.leases.on_relayed(cx.now.mono);
         // The first lease should not be as old as the synchronization was long.
         let leader = self.role.leader();
         cx.steps.leader(|out| leader.start_ping_round(cx.now.mono, out));
         self.leases.renew_as_leader(&self.role, self.service(), cx);
         let serves = self.settings.leader_serves || self.settings.view.voters().count() == 1;
-        if !serves {
-            self.give_up_election_hold("this server leads, and leaderServes is off", cx);
+        if !serves && self.service() == Service::Everybody {
+            self.give_up_hold("this server leads, and leaderServes is off", cx);
         }
         self.tick_keeper(cx);
         self.serve_clients(if serves { Service::Everybody } else { Service::Nobody }, cx);
-        self.end_election_hold(cx);
+        self.end_hold(epoch, cx);
     }
 
     /// A learner asks whether the session that its client claims is alive.
@@ -124,6 +125,7 @@ impl Member {
         if valid {
             core.give_session(session, Owner::Learner(link));
             core.log_move(session, cx.now);
+            self.share_handshake(session, timeout_ms, cx);
         }
         // Requests that the session sent through its former member are ordered before the move is confirmed.
         self.send_proposals(cx);
@@ -143,11 +145,11 @@ impl Member {
                 cx.steps.leader(|out| leader.on_link(link, from, cx.now.mono, out));
             }
             // Learners may learn before this server does that it leads next.
-            Role::Following(_) if !self.epoch_change.is_old_epoch_ending() => {
+            Role::Following(_) if !self.epoch_change.is_asked(PLAN_MS_MAX, cx.now.mono) => {
                 cx.out.peer.push(PeerEffect::Close { link });
             }
             // Nobody may wait here for a disk that may never come to rest.
-            Role::Resting if !self.epoch_change.holds_clients() && !self.voting.has_appointment() => {
+            Role::Resting if !self.epoch_change.is_planned() && !self.voting.has_appointment() => {
                 cx.out.peer.push(PeerEffect::Close { link });
             }
             _ => {
@@ -165,8 +167,11 @@ impl Member {
         let now = cx.now.mono;
         match &mut self.role {
             Role::Leading(leader) => {
-                self.leases.on_learner_bytes(link);
+                self.expiry.reporter = Some(link);
                 cx.steps.leader(|out| leader.on_bytes(link, bytes, now, out));
+                for (from, voter, summary) in leader.take_summaries() {
+                    self.leases.touches.on_summary(from, voter, &summary, now);
+                }
                 cx.steps.count_acks();
             }
             role => {
@@ -200,26 +205,31 @@ impl Member {
             MasterEffect::Revalidate { link, session: SessionId::NONE, .. } if !leads => {
                 self.request_lease(Some(link), cx);
             }
-            MasterEffect::Request { link, .. } | MasterEffect::Revalidate { link, .. }
-                if leads && self.defers_requests(cx.now.mono) =>
-            {
-                self.deferred.push(Deferred::Forwarded(link, effect));
-            }
             // The epoch ends, and the learner asks again in the next one. Or this leader has just resigned.
             MasterEffect::Request { .. } | MasterEffect::Revalidate { .. }
-                if leads && (self.epoch_change.is_old_epoch_ending() || !self.orders()) => {}
-            MasterEffect::Request { link, request, ids } if leads => self.on_forwarded(link, request, ids, cx),
-            MasterEffect::Request { link, request, ids } => {
-                self.forwarding.relay(link, request, ids, self.role.following(), cx);
+                if leads && (self.epoch_change.is_planned() || !self.orders()) => {}
+            MasterEffect::Request { link, .. } | MasterEffect::Revalidate { link, .. }
+                if leads && self.holds_requests(cx.now.mono) =>
+            {
+                self.held.push(Held::Forwarded(link, effect));
             }
+            MasterEffect::Request { link, request, ids } if leads => self.on_forwarded(link, request, ids, cx),
+            MasterEffect::Request { link, request, ids } => self.relay(link, request, ids, cx),
             MasterEffect::Revalidate { link, session, timeout_ms } if leads => {
                 self.on_revalidate(link, session, timeout_ms, cx);
             }
             MasterEffect::Revalidate { link, session, timeout_ms } => {
-                self.forwarding.revalidate(session, timeout_ms, Requester::Observer(link), self.role.learner(), cx);
+                self.requests.send(Requester::Observer(link).handshake(session, timeout_ms), self.role.learner(), cx);
             }
-            MasterEffect::Heard { sessions } if leads => self.leases.on_reported(sessions, self.role.leader(), cx.core),
-            MasterEffect::Heard { sessions } => self.role.following().touch(sessions),
+            MasterEffect::Heard { sessions } => {
+                for &(session, timeout_ms) in sessions.iter().filter(|(it, _)| cx.core.sessions.table.contains(*it)) {
+                    self.leases.touches.touch(session, timeout_ms, cx.now.mono);
+                }
+                match &mut self.role {
+                    Role::Leading(leader) => self.expiry.on_reported(sessions, leader, cx.core),
+                    role => role.following().touch(sessions),
+                }
+            }
         }
     }
 

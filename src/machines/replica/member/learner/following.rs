@@ -84,11 +84,6 @@ impl Following {
         self.learner.leader()
     }
 
-    /// Whether the leader has shown that it logs the moves of sessions.
-    pub fn are_moves_logged(&self) -> bool {
-        self.learner.terms().is_some_and(|terms| terms.logs_moves)
-    }
-
     /// Whether UPTODATE has come.
     pub fn is_live(&self) -> bool {
         self.is_live
@@ -104,14 +99,14 @@ impl Following {
     /// Decides what to do about a leader that has not made this learner up to date yet; see `dialling.rs`.
     pub fn probe(
         &mut self,
-        has_met_apache: bool,
+        is_apache: bool,
         failed_attempts: usize,
         settings: &EnsembleSettings,
         now: Instant,
     ) -> Probe {
         // Apache's leaders may pause to collect garbage, and would wait for this server until initLimit. Their kernel
         // accepts a connection all the same.
-        let is_mixed = has_met_apache && !self.learner.is_dialling();
+        let is_mixed = is_apache && !self.learner.is_dialling();
         let timeout_ms = if is_mixed { settings.sync_ms() } else { PROBE_EVERY_MS };
         // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
         let is_pinged = !is_mixed && self.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE");

@@ -28,6 +28,7 @@ use ringkeeper_wire::base::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::sessions::Ability;
 use ringkeeper_zab::{Learner, LearnerEffect, Summary};
 
 use super::Member;
@@ -60,10 +61,10 @@ impl Member {
         let limits = (settings.init_ms(), settings.sync_ms());
         let mut learner = Learner::new(settings.me, server, settings.observer, summary, limits, RECORD_BYTES_MAX, now);
         learner.stamp = Stamp { identity: self.identity(), disputed };
-        learner.holds_clients = self.election_hold.is_on();
+        learner.holds_clients = self.hold.is_some();
         let connection = LeaderConnection::new(dialling, choice);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
-        if is_new_master && self.epoch_change.holds_clients() {
+        if is_new_master && self.epoch_change.is_planned() {
             self.disconnect_all(cx); // The leader expects these clients' requests through the old master.
         }
         self.role.following().connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
@@ -101,10 +102,10 @@ impl Member {
             }
             LearnerEffect::Designated { leader } => self.role.following().designate(leader),
             LearnerEffect::Prepare if self.clients.is_shutting_down() => {}
-            // The leader asks this follower to lead next. From now on its clients' requests wait.
-            LearnerEffect::Prepare => self.epoch_change.hold_clients(cx.now.mono),
+            LearnerEffect::Prepare => self.epoch_change.agree_to_lead(self.settings.me, self.role.learner(), cx),
             LearnerEffect::Homes(homes) => take_session_homes(&homes, self.settings.me, cx.core),
             LearnerEffect::Settle { config } => {
+                self.leases.touches.on_joining();
                 self.take_leaders_list(&String::from_utf8_lossy(&config), cx);
                 let following = self.role.following();
                 following.sync.on_new_leader(&mut following.learner, cx);
@@ -113,18 +114,8 @@ impl Member {
             LearnerEffect::Ping { zxid } => self.role.following().on_ping(zxid, &self.settings, cx),
             LearnerEffect::Announced { epoch, successor } => self.on_announced(Epoch(epoch), successor, cx),
             LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
-            LearnerEffect::Revalidated { session, valid } => {
-                let following = self.role.following();
-                if let Some(move_count) = self.forwarding.on_revalidated(
-                    Revalidated { session, valid },
-                    &mut self.clients.grants,
-                    following,
-                    cx,
-                ) {
-                    self.election_hold.on_granted(session, move_count);
-                }
-            }
-            LearnerEffect::Synced => self.forwarding.on_synced(self.role.following(), cx),
+            LearnerEffect::Revalidated { session, valid } => self.on_revalidated(Revalidated { session, valid }, cx),
+            LearnerEffect::Synced => self.on_synced(cx),
             LearnerEffect::Leave { why, is_silent } => {
                 if is_silent {
                     self.false_alarms.on_left(self.role.following().leader(), cx.now.mono);
@@ -154,10 +145,9 @@ impl Member {
         cx.core.zxids.committed = cx.core.zxids.committed.max(committed);
         cx.core.writers.begin(Source::OwnClients, cx.core.zxids.proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
-        self.check_announced(epoch, cx);
         self.serve_clients(Service::Everybody, cx);
         self.role.following().serve_observers(self.voting.credentials.identity(), &self.settings, cx);
-        self.end_election_hold(cx);
+        self.end_hold(epoch, cx);
         self.request_lease(None, cx);
     }
 
@@ -177,11 +167,12 @@ impl Member {
         following.learner.set_timeout(self.false_alarms.timeout_ms());
         following.tick(cx);
         self.request_lease_when_due(cx);
+        let is_apache = self.peers.has_met_plain_zab && self.leader_ability() == Ability::PlainZab;
         let following = self.role.following();
         let server = following.leader();
         let more_probes = self.dialler.failed_attempts()
             + (self.false_alarms.configured_ms.saturating_sub(LEADER_TIMEOUT_MS) / PROBE_EVERY_MS) as usize;
-        match following.probe(self.leases.has_met_apache(), more_probes, &self.settings, cx.now.mono) {
+        match following.probe(is_apache, more_probes, &self.settings, cx.now.mono) {
             Probe::Wait => self.heal_when_spared(cx),
             Probe::Ask => self.voting.notify(server, &self.voting.election().question(), &self.settings, cx),
             Probe::GiveUp => {
@@ -275,10 +266,7 @@ impl Member {
             },
             Reload::Through(_) => match state {
                 Ok(state) => {
-                    if self.election_hold.is_on()
-                        && self.election_hold.cut.is_none()
-                        && mark("clients stay through a cut")
-                    {
+                    if self.hold.is_some() && self.cut.is_none() && mark("clients stay through a cut") {
                         self.cut_under_clients(state, cx);
                     } else {
                         cx.core.replace(state, cx.out);
@@ -306,10 +294,7 @@ impl Member {
     }
 
     fn on_lineage_replaced(&mut self, cx: &mut Context<'_>) {
-        if self.epoch_change.holds_clients() {
-            self.disconnect_all(cx); // The new epoch comes with another lineage: clients must not see that.
-        }
-        self.give_up_election_hold("this server's data is replaced", cx);
+        self.give_up_hold("this server's data is replaced", cx);
         self.forget_lineage(cx);
     }
 

@@ -21,7 +21,7 @@ pub struct Rejoin {
 impl Member {
     pub(super) fn on_truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let (epoch, last) = (self.role.following().epoch(), cx.core.zxids.proposed);
-        let keeps_proposals = self.election_hold.leads_to(epoch)
+        let keeps_proposals = self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch))
             && Epoch::of(last) == epoch
             && (cx.core.zxids.committed..last).contains(&to.max(epoch.begin()))
             && !self.settings.observer

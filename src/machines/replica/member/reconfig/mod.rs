@@ -107,7 +107,7 @@ impl Member {
 
     /// An epoch ends only when all its requests are answered.
     fn must_answer_all(&self, core: &Core) -> bool {
-        self.epoch_change.holds_clients() || core.restore.is_under_way()
+        self.epoch_change.is_planned() || core.restore.is_under_way()
     }
 
     #[cold]

@@ -1,0 +1,343 @@
+//! The requests that this member has passed to a leader, be that itself, until their answers have left.
+//!
+//! ```text
+//!   learner:  Sent --its transaction comes--> Proposed --committed--> Done
+//!               ^------------ cut ---------------'  ^
+//!   leader:   Ordered ---------- deposed -----------'   (a sync becomes Sent)
+//! ```
+//!
+//! What is `Sent` when the member is in an epoch again was never ordered, and is submitted anew (`hold.rs`).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use ringkeeper_state::mail::{Answer, AnswerKind, Body, Submit};
+use ringkeeper_wire::base::{ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::marks::mark;
+
+use crate::replica::core::{Core, sync_echo};
+
+/// Counts the requests of this member in their order.
+pub type RequestId = u64;
+
+#[derive(Debug)]
+pub enum Request {
+    /// With the client's error if the leader refuses it: this member may know the reason better. The upgrade of a local
+    /// session is a createSession from [`Origin::ELSEWHERE`].
+    Write(Submit, Option<ErrorCode>),
+    /// Also the end of a local session, whose answer must come in line.
+    Sync(Submit),
+    ObserverSync(LinkId),
+    Handshake(Handshake),
+    /// This connection has closed behind its requests.
+    Closed(Origin),
+}
+
+/// A client has come with its session.
+#[derive(Clone, Copy, Debug)]
+pub struct Handshake {
+    pub session: SessionId,
+    pub requester: Requester,
+    pub timeout_ms: i32,
+    /// The moves of the session that have been logged since.
+    pub move_count: u32,
+    pub last_move: Zxid,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Requester {
+    Client(Origin),
+    /// An observer that learns from this server, for a client of its own.
+    Observer(LinkId),
+}
+
+impl Requester {
+    pub fn handshake(self, session: SessionId, timeout_ms: i32) -> Request {
+        Request::Handshake(Handshake { session, requester: self, timeout_ms, move_count: 0, last_move: Zxid::ZERO })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum State {
+    /// A handshake that waits until the upgrade of its session is in the log.
+    Held,
+    Sent,
+    /// A sync behind which this write has been proposed. If the leader is lost, its answer is due before that write.
+    Overtaken(Zxid),
+    /// By this server. The answer has this place in the release queue.
+    Ordered(Zxid, u64),
+    Proposed(Zxid),
+    Done,
+}
+
+#[derive(Debug)]
+pub struct Entry {
+    pub id: RequestId,
+    pub state: State,
+    pub request: Request,
+}
+
+/// Finished entries behind an unfinished one are swept out when the table has doubled, and is at least so long.
+const SWEEP_AT_MIN: usize = 1024;
+
+#[derive(Default)]
+pub struct Requests {
+    entries: VecDeque<Entry>,
+    last_id: RequestId,
+    swept_len: usize,
+    // Indexes of what the leader has yet to answer. Zab's packets carry no id: each queue is answered in its order.
+    writes: BTreeMap<SessionId, VecDeque<RequestId>>,
+    handshakes: BTreeMap<SessionId, VecDeque<RequestId>>,
+    syncs: VecDeque<RequestId>,
+}
+
+pub fn is_barrier(origin: Origin) -> bool {
+    origin == Origin::barrier(origin.shard)
+}
+
+pub fn sync_answer(sync: &Submit) -> Answer {
+    let body = if sync.op == OpCode::Sync && !is_barrier(sync.origin) { sync_echo(&sync.body) } else { Body::None };
+    Answer { to: sync.origin, kind: AnswerKind::Reply { xid: sync.xid, error: None, body } }
+}
+
+/// Ids are consecutive, but for the entries that a sweep has left.
+#[inline]
+fn place_of(entries: &VecDeque<Entry>, id: RequestId) -> usize {
+    let guess = entries.back().map_or(0, |last| (entries.len() - 1).saturating_sub((last.id - id) as usize));
+    if entries[guess].id == id { guess } else { entries.binary_search_by_key(&id, |it| it.id).expect("it is indexed") }
+}
+
+impl Entry {
+    #[inline]
+    fn is_over(&self, core: &Core) -> bool {
+        match self.state {
+            State::Ordered(_, place) => core.waiting.has_left(place),
+            State::Proposed(zxid) => zxid <= core.zxids.released,
+            state => state == State::Done,
+        }
+    }
+}
+
+// Within an epoch.
+impl Requests {
+    #[inline]
+    pub fn push(&mut self, request: Request, state: State) {
+        self.last_id += 1;
+        let id = self.last_id;
+        match (&request, state) {
+            (_, State::Ordered(..) | State::Proposed(_) | State::Done) => {}
+            (Request::Write(write, _), _) => self.writes.entry(write.session).or_default().push_back(id),
+            (Request::Handshake(it), _) => self.handshakes.entry(it.session).or_default().push_back(id),
+            _ => self.syncs.push_back(id),
+        }
+        self.entries.push_back(Entry { id, state, request });
+    }
+
+    fn get(&self, id: RequestId) -> &Entry {
+        &self.entries[place_of(&self.entries, id)]
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, id: RequestId) -> &mut Entry {
+        let place = place_of(&self.entries, id);
+        &mut self.entries[place]
+    }
+
+    /// The session's oldest unanswered write, if it has this xid. The caller gives it its next state.
+    #[inline]
+    pub fn take_write(&mut self, session: SessionId, xid: Xid) -> Option<&mut Entry> {
+        let queue = self.writes.get_mut(&session)?;
+        let place = place_of(&self.entries, queue[0]);
+        let entry = &mut self.entries[place];
+        queue.pop_front_if(|_| matches!(&entry.request, Request::Write(write, _) if write.xid == xid))?;
+        if queue.is_empty() {
+            self.writes.remove(&session);
+        }
+        Some(entry)
+    }
+
+    pub fn take_sync(&mut self) -> Option<&Request> {
+        let id = self.syncs.pop_front()?;
+        let entry = self.get_mut(id);
+        entry.state = State::Done;
+        Some(&entry.request)
+    }
+
+    /// The session's oldest handshake in this state.
+    pub fn take_handshake(&mut self, session: SessionId, state: State) -> Option<Handshake> {
+        let queue = self.handshakes.get_mut(&session)?;
+        let id =
+            queue.remove(queue.iter().position(|id| self.entries[place_of(&self.entries, *id)].state == state)?)?;
+        if queue.is_empty() {
+            self.handshakes.remove(&session);
+        }
+        let entry = self.get_mut(id);
+        entry.state = State::Done;
+        if let Request::Handshake(handshake) = entry.request { Some(handshake) } else { None }
+    }
+
+    pub fn for_handshakes(&mut self, session: SessionId, mut change: impl FnMut(&mut Handshake)) {
+        for id in self.handshakes.get(&session).cloned().unwrap_or_default() {
+            if let Request::Handshake(handshake) = &mut self.get_mut(id).request {
+                change(handshake);
+            }
+        }
+    }
+
+    /// The leader has ordered this write, so it has read all requests before it.
+    pub fn overtake_syncs(&mut self, write: RequestId, zxid: Zxid) {
+        for at in (0..self.syncs.partition_point(|sync| *sync < write)).rev() {
+            let Entry { state: state @ State::Sent, .. } = self.get_mut(self.syncs[at]) else { return };
+            *state = State::Overtaken(zxid);
+        }
+    }
+
+    /// The session is closed: no more transactions of it will come.
+    pub fn forget_writes(&mut self, session: SessionId) {
+        for id in self.writes.remove(&session).unwrap_or_default() {
+            self.get_mut(id).state = State::Done;
+        }
+    }
+
+    #[inline]
+    pub fn forget_answered(&mut self, core: &Core) {
+        while self.entries.front().is_some_and(|entry| entry.is_over(core)) {
+            self.entries.pop_front();
+        }
+        self.swept_len = self.swept_len.min(self.entries.len());
+        if self.entries.len() > SWEEP_AT_MIN.max(2 * self.swept_len) {
+            let mut waiting = BTreeSet::new();
+            self.entries.retain(|entry| {
+                match entry.request {
+                    Request::Closed(origin) => return waiting.contains(&origin),
+                    _ if entry.is_over(core) => return false,
+                    Request::Write(Submit { origin, .. }, _)
+                    | Request::Handshake(Handshake { requester: Requester::Client(origin), .. }) => {
+                        _ = waiting.insert(origin)
+                    }
+                    _ => {}
+                }
+                true
+            });
+            self.swept_len = self.entries.len();
+        }
+        debug_assert_eq!(
+            self.entries
+                .iter()
+                .filter(|it| matches!(it.state, State::Held | State::Sent | State::Overtaken(_)))
+                .count(),
+            self.outstanding_count() + self.handshakes.values().map(VecDeque::len).sum::<usize>(),
+            "the indexes have exactly what the leader has yet to answer"
+        );
+    }
+}
+
+// Between epochs.
+impl Requests {
+    /// The role has ended. A leader's requests now count as if it had forwarded them, and observers will ask again.
+    pub fn on_role_ended(&mut self, core: &mut Core) {
+        for Entry { state, request, .. } in std::mem::take(self).entries {
+            let next = match (&request, state) {
+                (
+                    Request::ObserverSync(_) | Request::Handshake(Handshake { requester: Requester::Observer(_), .. }),
+                    _,
+                ) => continue,
+                (_, State::Ordered(_, place)) if core.waiting.has_left(place) => continue,
+                (Request::Sync(_), State::Ordered(_, place)) if mark("a deposed leader asks its syncs again") => {
+                    core.waiting.drop_answer(place);
+                    State::Sent
+                }
+                (_, State::Ordered(zxid, _)) => {
+                    self.overtake_syncs(RequestId::MAX, zxid);
+                    State::Proposed(zxid)
+                }
+                _ => state,
+            };
+            self.push(request, next);
+        }
+    }
+
+    /// The proposals behind `to` are cut, and these answers with them. Returns the connections that have lost an answer
+    /// which no request here will bring again.
+    pub fn on_cut(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
+        let mut again = BTreeSet::new();
+        for Entry { state, request, .. } in std::mem::take(self).entries {
+            let is_cut = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
+            if let (Request::Write(write, _), State::Proposed(zxid), true) = (&request, state, is_cut) {
+                again.insert((zxid, write.origin));
+            }
+            self.push(request, if is_cut { State::Sent } else { state });
+        }
+        let is_lost = |(zxid, Answer { to, kind }): &(Zxid, Answer)| {
+            !(matches!(kind, AnswerKind::Reply { .. }) && (is_barrier(*to) || again.remove(&(*zxid, *to))))
+        };
+        answers.into_iter().filter(is_lost).map(|(_, answer)| answer.to).collect()
+    }
+
+    /// Takes the answers to the syncs that writes up to `through` have overtaken, each with that write's zxid.
+    pub fn take_overtaken_syncs(&mut self, through: Zxid) -> Vec<(Zxid, Answer)> {
+        let mut answers = Vec::new();
+        while let Some(State::Overtaken(zxid)) = self.syncs.front().map(|id| self.get(*id).state)
+            && zxid <= through
+            && let Some(Request::Sync(sync)) = self.take_sync()
+        {
+            answers.push((zxid, sync_answer(sync)));
+        }
+        answers
+    }
+
+    /// Takes all that the lineage has not answered, in its order, and tells which connections have closed.
+    pub fn take_unanswered(&mut self) -> (Vec<Request>, BTreeSet<Origin>) {
+        let (mut unanswered, mut closed) = (Vec::new(), BTreeSet::new());
+        for Entry { state, request, .. } in std::mem::take(self).entries {
+            assert!(!matches!(state, State::Ordered(..) | State::Overtaken(_)), "{state:?} outlives its epoch");
+            if let Request::Closed(origin) = request {
+                closed.insert(origin);
+            }
+            if matches!(state, State::Held | State::Sent) {
+                unanswered.push(request)
+            } else {
+                self.push(request, state)
+            }
+        }
+        (unanswered, closed)
+    }
+}
+
+// What is under way.
+impl Requests {
+    pub fn client_syncs(&self) -> impl Iterator<Item = &Submit> {
+        self.syncs
+            .iter()
+            .filter_map(|id| if let Request::Sync(sync) = &self.get(*id).request { Some(sync) } else { None })
+    }
+
+    #[inline]
+    pub fn has_syncs(&self) -> bool {
+        !self.syncs.is_empty()
+    }
+
+    /// Whether the leader still owes this session an answer.
+    pub fn is_waiting(&self, session: SessionId) -> bool {
+        self.writes.contains_key(&session) || self.client_syncs().any(|sync| sync.session == session)
+    }
+
+    /// Whether the shards may yet get such a write.
+    pub fn has_write(&self, core: &Core, is_such: impl Fn(&Submit, State) -> bool) -> bool {
+        self.entries
+            .iter()
+            .any(|it| matches!(&it.request, Request::Write(write, _) if is_such(write, it.state) && !it.is_over(core)))
+    }
+
+    /// Whether the session has a newer connection than `by`. Then requests of `by` come too late (rule O3).
+    #[inline]
+    pub fn is_superseded(&self, session: SessionId, by: Requester) -> bool {
+        let latest = self.handshakes.get(&session).and_then(VecDeque::back);
+        latest.is_some_and(|id| matches!(&self.get(*id).request, Request::Handshake(it) if it.requester != by))
+    }
+
+    /// How many forwarded requests are unanswered, for the operator.
+    pub fn outstanding_count(&self) -> usize {
+        self.writes.values().map(VecDeque::len).sum::<usize>() + self.syncs.len()
+    }
+}

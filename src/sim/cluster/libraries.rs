@@ -1,0 +1,63 @@
+//! A client with the timers of Java's library, and the retries of a lock recipe. It watches the whole tree, and is
+//! sometimes slow to read, or unheard. The usual checks judge what it is told.
+
+use ringkeeper_wire::base::open_acl;
+
+use super::machine::Machine;
+use super::world::Cluster;
+use crate::failure::Failure;
+use crate::protocol::Op;
+
+const LOCK: &str = "/lock-";
+const EPHEMERAL: i32 = 1;
+const SEQUENTIAL: i32 = 2;
+
+/// A value of this length is lent to the driver, and shared by its readers.
+const LONG_BYTES: usize = 33_000;
+
+fn create(path: &str, data: Option<Vec<u8>>, flags: i32) -> Op {
+    Op::Create { code: 1, path: path.into(), data, acl: Some(open_acl().to_vec()), flags, ttl: 0 }
+}
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn act_as_library(&mut self, number: usize) -> Result<(), Failure> {
+        let client = &mut self.clients[number];
+        let (Some(link), third_us) = (client.link, client.timeout_ms as u64 * 1000 / 3) else { return Ok(()) };
+        if self.now >= client.read_at + 2 * third_us {
+            self.leave(number);
+            return Ok(());
+        }
+        if client.stuck && client.rng.chance(300) {
+            client.stuck = false;
+            return self.at_client(link, &[]);
+        }
+        let contenders = Op::GetChildren { path: "/".into(), watch: true, with_stat: false };
+        let long = Op::GetData { path: "/long".into(), watch: true };
+        let ops = match client.rng.below(200) {
+            _ if self.now >= client.sent_at + third_us => vec![Op::Ping],
+            _ if !client.asked.is_empty() => return Ok(()),
+            // A recipe looks whether its lost write has happened, and tries again.
+            _ if client.in_doubt.is_some() => [contenders].into_iter().chain(client.in_doubt.take()).collect(),
+            0..8 => {
+                let mut tree = self.ledger.commits.model.tree_at(i64::MAX);
+                match tree.find(|(path, node)| path.starts_with(LOCK) && node.session() == Some(client.session)) {
+                    Some((path, _)) => vec![Op::Delete { path: path.to_string(), version: -1 }],
+                    None => vec![create(LOCK, None, EPHEMERAL | SEQUENTIAL), contenders],
+                }
+            }
+            8..12 => vec![Op::AddWatch { path: "/".into(), mode: 1 }],
+            12..14 if self.plan.has_long_values() => {
+                client.stuck = client.rng.chance(500);
+                let value = (0..LONG_BYTES).map(|at| (at % 251) as u8).collect();
+                vec![create("/long", Some(value), EPHEMERAL), long.clone(), long]
+            }
+            14 if self.plan.bad_network => {
+                self.connections.get_mut(&link).into_iter().for_each(|it| it.link.is_mute = true);
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        self.ask(number, ops);
+        Ok(())
+    }
+}

@@ -1,0 +1,194 @@
+//! The promises of `zab/sessions.md` about closed connections, beliefs, dead clients and planned changes.
+
+use super::script::{CLIENT, set};
+use super::*;
+use crate::client::ClientState;
+use crate::cluster::hiccups::Hiccup;
+use crate::protocol::Op;
+
+fn watch() -> Op {
+    Op::GetData { path: "/".into(), watch: true }
+}
+
+#[test]
+fn a_client_dies_with_a_write_at_a_member_that_is_cut_off() {
+    // Before and after that member has noticed the cut.
+    for (home, lives_ms) in [(0, 100), (0, 2_000), (1, 2_000)] {
+        scenario(&calm(), "an abandoned write is dropped", Invariant(66), |s| {
+            let home = s.roles::<2>()[home];
+            s.connect_to(home)?;
+            s.wait(500)?;
+            s.isolate(home);
+            s.wait(lives_ms / 2)?;
+            s.submit(set(b"older"));
+            s.wait(lives_ms / 2)?;
+            s.leave(CLIENT);
+            s.wait(3_000)?;
+            s.heal_at_once();
+            s.wait(2_000)
+        });
+    }
+}
+
+#[test]
+fn a_watch_fires_while_its_client_is_unheard() {
+    for home in 0..2 {
+        scenario(&calm(), "a quiet client gets no event", Invariant(49), |s| {
+            let members: [usize; 3] = s.roles();
+            s.connect_for(members[home], 30_000)?;
+            s.request(watch())?;
+            s.wait(18_000)?;
+            s.dial_member(0, members[2], 40_000)?;
+            s.wait(50)?;
+            s.ask(0, vec![set(b"fires the watch")]);
+            s.wait(20_000)
+        });
+    }
+}
+
+#[test]
+fn a_reply_comes_late_while_its_client_is_unheard() {
+    scenario(
+        &Plan { tick_ms: 500, sync_limit: 20, ..calm() },
+        "a late reply touches the session",
+        Invariant(49),
+        |s| {
+            let members: [usize; 3] = s.roles();
+            s.connect_for(members[1], 10_000)?;
+            members.into_iter().for_each(|member| s.stall_disk(member, 6_000));
+            s.write(b"waits for the disks")?;
+            s.wait(12_000)
+        },
+    );
+}
+
+/// Every voter has a complete record of touches, and the client has a session of 10 s.
+fn connect_in_calm(s: &mut Script, home: usize) -> Step {
+    s.wait(3_000)?;
+    s.connect_for(s.roles::<3>()[home], 10_000)?;
+    s.request(Op::Ping)?;
+    s.wait(200)
+}
+
+#[test]
+fn a_holder_dies_and_no_leader_lasts() {
+    let upsets = [(Some(Hiccup::Pause), 12), (Some(Hiccup::Cut), 12), (Some(Hiccup::Crash), 24), (None, 12)];
+    for ((hiccup, within_s), home) in upsets.into_iter().zip([2, 0, 1, 2]) {
+        scenario(&calm(), "silence carries across epochs", Invariant(63), |s| {
+            connect_in_calm(s, home)?;
+            s.abandon_connection();
+            s.must_expire_across_elections(within_s * 1_000_000, |s, leader| {
+                let Some(hiccup) = hiccup else { return s.hand_over(leader, None).map(drop) };
+                s.disturb(hiccup, &[leader], 2_000_000);
+                s.wait(2_100)
+            })
+        });
+    }
+}
+
+#[test]
+fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
+    scenario(&calm(), "a closed connection claims no timeout", Invariant(63), |s| {
+        connect_in_calm(s, 0)?;
+        s.connect_for(s.roles::<1>()[0], 11_000)?;
+        s.leave(CLIENT);
+        s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+    });
+}
+
+#[test]
+fn no_epoch_lasts_until_a_second_lease() {
+    let plan = Plan { votes: vec![true; 5], ..calm() };
+    scenario(&plan, "no touch waits for a leader that relays none", Invariant(46), |s| {
+        let [leader, other, _, home] = s.roles();
+        s.connect_for(home, 4_000)?;
+        for successor in [other, leader].repeat(60) {
+            // Before the leader's next round of pings.
+            s.until_tick(s.roles::<1>()[0])?;
+            s.hand_over_to(successor)?;
+            s.until("the successor leads", |s| s.roles() == [successor] && (0..5).all(|it| s.serves(it)))?;
+            s.wait(2)?;
+            s.within(100, 46, |s| s.request(Op::Ping))?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_client_is_heard_by_a_leader_that_is_cut_off() {
+    scenario(&calm(), "an absent member may have served", Invariant(19), |s| {
+        connect_in_calm(s, 0)?;
+        s.wait(7_000)?;
+        s.isolate(s.roles::<1>()[0]);
+        s.wait(1_000)?;
+        s.request(Op::Ping)?;
+        s.wait(12_000)
+    });
+}
+
+#[test]
+fn a_client_returns_after_a_minute_without_a_quorum() {
+    for hiccup in [Hiccup::Cut, Hiccup::Pause] {
+        scenario(&Plan { backs_off: false, ..calm() }, "an outage is nobody's silence", Invariant(19), |s| {
+            connect_in_calm(s, 2)?;
+            let session = s.clients[CLIENT].session;
+            s.leave(CLIENT);
+            s.disturb(hiccup, &[0, 1, 2], 60_000_000);
+            s.wait(60_500)?;
+            s.settle()?;
+            s.wait(1_000)?;
+            s.restart(s.roles::<1>()[0])?;
+            s.wait(7_000)?;
+            s.until_promised(&[19], "the session lives", |s| s.ledger.commits.model.session(session).is_some())
+        });
+    }
+}
+
+#[test]
+fn leadership_is_handed_over_while_the_followers_disks_stall() {
+    for home in 1..3 {
+        scenario(&calm(), "a planned epoch holds as long as an election", Invariant(46), |s| {
+            connect_in_calm(s, home)?;
+            let [_, successor, other] = s.roles();
+            [successor, other].into_iter().for_each(|member| s.stall_disk(member, 2_000));
+            s.hand_over_to(successor)?;
+            s.wait(20)?;
+            s.within(4_000, 46, |s| s.write(b"on the same connection"))
+        });
+    }
+}
+
+#[test]
+fn a_successor_dies_before_it_leads() {
+    for home in [0, 2] {
+        scenario(&calm(), "a failed plan becomes an election", Invariant(46), |s| {
+            connect_in_calm(s, home)?;
+            let [leader, successor] = s.roles();
+            s.hand_over_to(successor)?;
+            s.until("the old epoch ends", |s| !s.serves(leader))?;
+            s.stop(successor);
+            s.within(2_000, 46, |s| s.write(b"on the same connection"))
+        });
+    }
+}
+
+/// The checks must see the bytes of a lent reply: without the mark, the driver sends one of them twice.
+#[test]
+fn a_long_value_changes_while_its_readers_are_slow() {
+    scenario(&Plan { segment_bytes: 1 << 20, ..calm() }, "a lent reply is sent", Invariant(2), |s| {
+        let [_, follower] = s.roles();
+        s.dial_member(0, follower, 40_000)?;
+        s.connect_to(follower)?;
+        s.write(&Vec::from_iter((0..50_000).map(|at| (at % 251) as u8)))?;
+        s.within(1_000, 2, |s| {
+            s.clients[CLIENT].stuck = true;
+            s.submit(watch());
+            s.wait(20)?;
+            s.ask(0, vec![watch(), set(b"short")]);
+            s.wait(20)?;
+            s.clients[CLIENT].stuck = false;
+            s.at_client(s.clients[CLIENT].link.expect("it is connected"), &[])?;
+            s.until("both have read", |s| s.clients.iter().all(|it| it.state == ClientState::Up && it.asked.is_empty()))
+        })
+    });
+}

@@ -1,0 +1,57 @@
+//! When a leader may end a session: not while its client can still believe that it is connected. This is the other
+//! half of `mail::Lease`, which says for how long a member may answer.
+
+use ringkeeper_wire::base::limits::LEASE_FLOOR_MS;
+use ringkeeper_wire::marks::mark;
+
+/// A member counts a quorum's confirmation only up to so long after the touches that a quorum is known to have.
+pub const UNSHARED_MS_MAX: u64 = 1_000;
+
+/// Whose knowledge a session's last touch is.
+#[derive(Clone, Copy, Debug)]
+pub enum KnownTo {
+    /// This leader's, in its own epoch. Members without leases may serve for `unleased_ms` longer than others.
+    Leader { unleased_ms: u64 },
+    /// A quorum's, from earlier epochs. Their leaders may have known of later touches.
+    Quorum,
+}
+
+/// The earliest end of a session. All times are milliseconds on one clock.
+///
+/// `unreported_until`: a member may have served the client until then, and has not reported that.
+pub fn earliest_expiry(touched: i64, known_to: KnownTo, unreported_until: Option<i64>, timeout_ms: i32) -> i64 {
+    let timeout = i64::from(timeout_ms.max(0));
+    let floor = LEASE_FLOOR_MS as i64;
+    // A client trusts an answer for two thirds of its timeout. The rest allows for drift.
+    let trust = timeout * 3 / 4;
+    // A member answers for at most a timeout after the last touch that it knows to have arrived.
+    let overhang = match known_to {
+        KnownTo::Leader { unleased_ms } => trust.max(floor) + unleased_ms as i64,
+        KnownTo::Quorum => UNSHARED_MS_MAX as i64 + (timeout / 3).max(floor) + trust,
+    };
+    let last_served = unreported_until.map_or(touched, |until| until.max(touched));
+    let is_capped = last_served > touched + overhang && mark("expiry has an upper bound");
+    timeout + if is_capped { touched + overhang } else { last_served }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_state::mail::Lease;
+    use ringkeeper_wire::base::Instant;
+
+    use super::*;
+
+    #[test]
+    fn no_lease_and_no_trust_outlasts_the_earliest_expiry() {
+        for timeout_ms in [1, 200, 999, 1_000, 2_000, 3_000, 4_000, 30_000, 3_600_000, i32::MAX] {
+            // On a leader's clock that is 3 % faster than those of member and client.
+            let belief = |answered: Instant| (answered.millis() as i64 + i64::from(timeout_ms) * 2 / 3) * 103 / 100;
+            let expiry = |known_to, until| earliest_expiry(0, known_to, until, timeout_ms);
+            let (leader, life) = (KnownTo::Leader { unleased_ms: 0 }, Lease::life(Instant(0), timeout_ms));
+            assert_eq!(expiry(leader, None), i64::from(timeout_ms));
+            assert!(expiry(leader, Some(i64::MAX)) >= belief(life), "{timeout_ms}");
+            let unshared = Lease::window(life.plus_ms(UNSHARED_MS_MAX), timeout_ms);
+            assert!(expiry(KnownTo::Quorum, Some(i64::MAX)) >= belief(unshared), "{timeout_ms}");
+        }
+    }
+}

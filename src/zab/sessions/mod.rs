@@ -1,0 +1,13 @@
+//! The pure parts of the session protocol. `sessions.md` is its specification, and `models/` checks it.
+
+mod expiry;
+mod hold;
+#[cfg(test)]
+mod models;
+mod peers;
+mod touch_record;
+
+pub use expiry::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
+pub use hold::Hold;
+pub use peers::{Ability, Peers};
+pub use touch_record::{Ensemble, TouchRecord};

@@ -1,0 +1,244 @@
+//! Promise 4, with the real [`Lease`] and [`earliest_expiry`]: a client, the member that serves it, the leader, and the
+//! rest of a quorum, which elects the next leader.
+//!
+//! The state has ages, not times, so the number of elections and moves has no bound. The serving member never counts
+//! for the quorum, and its clock is 3 % slow. Any message may be lost. A late answer is not modelled: its times are
+//! taken before the request, so it allows no more than a prompt one.
+
+use ringkeeper_state::mail::Lease;
+use ringkeeper_wire::base::{Instant, limits};
+use stateright::{Model, Property};
+
+use super::{is_large, must_break, must_hold};
+use crate::sessions::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
+
+const ONE_HOLDER: &str = "no session expires while its client believes that it is connected";
+
+const STEP_MS: i64 = 1_000;
+const SLOW_STEP_MS: u64 = 968;
+const NOW: Instant = Instant(1 << 40);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Rule {
+    /// L1.
+    LeaseNeedsReport,
+    /// L2.
+    LeaseNeedsQuorum,
+    /// L3.
+    LeaseNeedsSharing,
+    /// L4.
+    GrantNeedsQuorum,
+    /// L5.
+    NoEventWhenQuiet,
+    /// E1.
+    WaitsForSilentMember,
+    /// E2.
+    RestartsTimeout,
+    /// E3.
+    RelaysTouches,
+    /// E4.
+    WaitsForAbsentMember,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Belief {
+    without: Option<Rule>,
+    /// In steps.
+    timeout: u8,
+}
+
+/// Whom the member reports to.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+enum Link {
+    #[default]
+    Leader,
+    /// To a leader that has been replaced, and still answers.
+    Deposed,
+}
+
+/// Each number is the age of something, in steps.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct State {
+    /// The client's last reply or event.
+    answered: u8,
+    // The member: the last touch, the last one that a leader has acknowledged, and `led` of its lease.
+    touched: u8,
+    reported: u8,
+    led: u8,
+    link: Link,
+    /// A touch is not reported yet.
+    has_news: bool,
+    /// The first touch that no quorum has.
+    unshared: Option<u8>,
+    // The leader: the member's last report, a quorum's last confirmation, and the last touch.
+    heard: u8,
+    confirmed: u8,
+    known: u8,
+    /// The leader's beginning, while the session has been silent since.
+    began: Option<u8>,
+    /// The last touch that a quorum has.
+    shared: u8,
+    is_expired: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Step {
+    Wait,
+    Request,
+    Event,
+    Move,
+    Report { is_answered: bool },
+    PingRound,
+    Elect,
+    Join,
+    Expire,
+}
+
+impl Belief {
+    fn has(&self, rule: Rule) -> bool {
+        self.without != Some(rule)
+    }
+
+    fn timeout_ms(&self) -> i32 {
+        i32::from(self.timeout) * STEP_MS as i32
+    }
+
+    fn may_serve(&self, s: &State) -> bool {
+        (NOW < Lease::life(slow(s.reported), self.timeout_ms()) || !self.has(Rule::LeaseNeedsReport))
+            && (NOW < Lease::window(slow(s.led), self.timeout_ms()) || !self.has(Rule::LeaseNeedsQuorum))
+    }
+
+    fn may_expire(&self, s: &State) -> bool {
+        let at = |age: u8| -i64::from(age) * STEP_MS;
+        let served = |age: u8| at(age) + limits::LEASE_FLOOR_MS as i64;
+        let is_silent = s.link == Link::Leader && s.heard > 0 && self.has(Rule::WaitsForSilentMember);
+        let stopped = is_silent.then(|| served(s.heard));
+        let is_over = |touched, known_to, until| earliest_expiry(at(touched), known_to, until, self.timeout_ms()) <= 0;
+        let leader = KnownTo::Leader { unleased_ms: 0 };
+        // The leader goes by the time up to which the reports are complete.
+        if s.link == Link::Leader && s.heard == 0 && s.has_news {
+            return false;
+        }
+        let Some(began) = s.began.filter(|_| self.has(Rule::RestartsTimeout)) else {
+            return is_over(s.known, leader, stopped);
+        };
+        let absent = (s.link == Link::Deposed && self.has(Rule::WaitsForAbsentMember)).then(|| served(began));
+        is_over(began, leader, stopped.max(Some(served(began))))
+            || is_over(s.known, KnownTo::Quorum, stopped.max(absent))
+    }
+
+    /// An age stops growing where no rule tells it from a higher one.
+    fn wait(&self, s: &mut State) {
+        let (third, whole, longest) = (self.timeout / 3 + 1, self.timeout + 1, self.timeout * 9 / 4 + 2);
+        let grow = |age: &mut u8, most: u8| *age = most.min(*age + 1);
+        [&mut s.touched, &mut s.reported, &mut s.heard].into_iter().chain(&mut s.began).for_each(|it| grow(it, whole));
+        [&mut s.led, &mut s.confirmed].into_iter().for_each(|it| grow(it, third));
+        [&mut s.known, &mut s.shared].into_iter().for_each(|it| grow(it, longest));
+        s.unshared.iter_mut().for_each(|it| grow(it, third + 1));
+        grow(&mut s.answered, self.timeout * 2 / 3);
+    }
+
+    fn report(&self, s: &mut State, is_answered: bool) {
+        if s.link == Link::Leader {
+            s.heard = 0;
+            if std::mem::take(&mut s.has_news) {
+                (s.known, s.began) = (0, None);
+            }
+        }
+        if is_answered {
+            let unshared = s.unshared.filter(|_| self.has(Rule::LeaseNeedsSharing)).unwrap_or(0);
+            let least = unshared.saturating_sub((UNSHARED_MS_MAX / SLOW_STEP_MS) as u8);
+            // A deposed leader's last confirmation is no later than its successor's beginning.
+            let confirmed = if s.link == Link::Leader { s.confirmed } else { s.heard };
+            (s.reported, s.led) = (s.touched, s.led.min(confirmed.max(least)));
+        }
+    }
+
+    fn ping_round(&self, s: &mut State) {
+        s.confirmed = 0;
+        s.shared = if self.has(Rule::RelaysTouches) { s.known } else { s.shared };
+        if s.link == Link::Leader {
+            s.unshared = s.unshared.filter(|_| s.has_news).map(|age| age.min(s.heard));
+        }
+    }
+}
+
+fn slow(age: u8) -> Instant {
+    NOW.minus_ms(u64::from(age) * SLOW_STEP_MS)
+}
+
+impl Model for Belief {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        vec![State::default()]
+    }
+
+    fn actions(&self, s: &State, steps: &mut Vec<Step>) {
+        if s.is_expired {
+            return;
+        }
+        let is_quiet = Lease::is_quiet(NOW.micros_since(slow(s.touched)) as i64, self.timeout_ms())
+            && self.has(Rule::NoEventWhenQuiet);
+        steps.extend([Step::Wait, Step::Move, Step::PingRound, Step::Elect]);
+        steps.extend([true, false].map(|is_answered| Step::Report { is_answered }));
+        steps.extend(self.may_serve(s).then_some(Step::Request));
+        steps.extend((self.may_serve(s) && !is_quiet).then_some(Step::Event));
+        steps.extend((s.link == Link::Deposed).then_some(Step::Join));
+        steps.extend(self.may_expire(s).then_some(Step::Expire));
+    }
+
+    fn next_state(&self, &(mut s): &State, step: Step) -> Option<State> {
+        match step {
+            Step::Wait => self.wait(&mut s),
+            Step::Request => (s.answered, s.touched, s.has_news, s.unshared) = (0, 0, true, s.unshared.or(Some(0))),
+            Step::Event => s.answered = 0,
+            Step::Move => {
+                s = State { shared: s.shared, confirmed: s.confirmed, led: s.confirmed, ..State::default() };
+                if self.has(Rule::GrantNeedsQuorum) {
+                    self.ping_round(&mut s);
+                    s.led = 0;
+                }
+            }
+            Step::Report { is_answered } => self.report(&mut s, is_answered),
+            Step::PingRound => self.ping_round(&mut s),
+            Step::Elect => {
+                s.heard = if s.link == Link::Leader { s.confirmed } else { s.heard };
+                (s.link, s.known, s.began, s.confirmed) = (Link::Deposed, s.shared, Some(0), 0);
+            }
+            // The member repeats the touches that no quorum has.
+            Step::Join => {
+                (s.link, s.has_news) = (Link::Leader, s.unshared.is_some());
+                self.report(&mut s, false);
+            }
+            Step::Expire => s.is_expired = true,
+        }
+        Some(s)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(ONE_HOLDER, |it: &Belief, s: &State| !s.is_expired || s.answered >= it.timeout * 2 / 3),
+            Property::sometimes("a new leader ends the session at once", |_, s: &State| {
+                s.is_expired && s.began == Some(0)
+            }),
+        ]
+    }
+}
+
+#[test]
+fn no_client_believes_in_an_expired_session() {
+    for timeout in if is_large() { [9, 12] } else { [3, 6] } {
+        must_hold(Belief { without: None, timeout });
+    }
+}
+
+#[test]
+fn each_rule_is_needed() {
+    use Rule::*;
+    let leases = [LeaseNeedsReport, LeaseNeedsQuorum, LeaseNeedsSharing, GrantNeedsQuorum, NoEventWhenQuiet];
+    for rule in leases.into_iter().chain([WaitsForSilentMember, RestartsTimeout, RelaysTouches, WaitsForAbsentMember]) {
+        must_break(Belief { without: Some(rule), timeout: 6 }, ONE_HOLDER);
+    }
+}

@@ -1,0 +1,39 @@
+//! The models of `sessions.md`. Stateright visits every state within their bounds.
+//!
+//! Each model is checked whole, and then without each of its rules, which must break the named promise.
+//! `RINGKEEPER_LARGE_MODELS=1` raises the bounds; `--nocapture` shows the state counts and the counterexamples.
+
+mod belief;
+mod bound;
+mod hand_over;
+mod order;
+
+use std::fmt::Debug;
+use std::hash::Hash;
+
+use stateright::{Checker, HasDiscoveries, Model};
+
+fn is_large() -> bool {
+    std::env::var_os("RINGKEEPER_LARGE_MODELS").is_some()
+}
+
+/// No `always` property has a counterexample, and each `sometimes` property has an example.
+fn must_hold<M>(model: M)
+where
+    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
+    M: Debug + Send + Sync + 'static,
+{
+    let checker = model.checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
+    println!("{:?}: {} states", checker.model(), checker.unique_state_count());
+    checker.assert_properties();
+}
+
+fn must_break<M>(model: M, promise: &'static str)
+where
+    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
+    M: Debug + Send + Sync + 'static,
+{
+    let checker = model.checker().finish_when(HasDiscoveries::AnyOf([promise].into())).spawn_bfs().join();
+    let path = checker.discovery(promise).unwrap_or_else(|| panic!("{:?} keeps \"{promise}\"", checker.model()));
+    println!("{:?} breaks \"{promise}\": {:?}", checker.model(), path.into_actions());
+}

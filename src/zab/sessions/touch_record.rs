@@ -1,0 +1,278 @@
+//! When each session was last active, in a form that outlives the leader. So elections cannot keep a dead client's
+//! session alive (`sessions.md`, rules E3 to E6).
+//!
+//! ```text
+//!   learner --summary: its whole record, once for each link--> leader
+//!   voter  <--relay: the whole record, then each new touch, ahead of pings and moves--
+//! ```
+//!
+//! Times here are signed milliseconds of the driver's clock, because a touch may be older than this process.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_state::session::SessionTable;
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
+use ringkeeper_wire::codec::touches::{ListEnd, Touches};
+use ringkeeper_wire::marks::mark;
+
+use super::{KnownTo, earliest_expiry};
+
+/// A touch so soon after the recorded one is not recorded. Also the interval of empty relays, and of checks for expiry.
+const GRAIN_MS: i64 = 250;
+
+/// A longer time without a quorum does not count as any client's silence.
+const GAP_MS_MAX: i64 = 500;
+
+/// A leader that has not got complete records from a quorum by then restarts all timeouts.
+const GATHER_MS: i64 = 2_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Touch {
+    at: i64,
+    /// The longest that any connection of the session has had.
+    timeout_ms: i32,
+}
+
+/// What a member says of its record.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Standing {
+    /// The record has all that a leader with a quorum knew then, and this member has supported no leader since.
+    complete_at: Option<i64>,
+    /// The end of the last quorum link to each member. Under its own id: it cannot tell whom it served before then.
+    contacts: BTreeMap<ServerId, i64>,
+}
+
+/// What a leader adds to its record.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
+struct Term {
+    began: i64,
+    /// The time without a quorum before that.
+    gap_ms: i64,
+    summaries: BTreeMap<ServerId, Standing>,
+    /// The links that get relays, and whether each has got the whole record.
+    voters: BTreeMap<LinkId, bool>,
+    unsent: Vec<SessionId>,
+    relayed_at: i64,
+    /// The sessions that have been silent since before this term.
+    inherited: Vec<SessionId>,
+    checked_at: i64,
+}
+
+type Voters<'a> = &'a dyn Fn(ServerId) -> bool;
+
+/// What a leader knows at a tick.
+pub struct Ensemble<'a> {
+    /// The last time at which a quorum followed.
+    pub led: Instant,
+    pub is_quorum: &'a dyn Fn(Voters<'_>) -> bool,
+    /// No learner is known to lack [`Ability::SharesTouches`](super::Ability::SharesTouches).
+    pub do_all_share: bool,
+    /// See [`Peers::are_all_leased`](super::Peers::are_all_leased).
+    pub are_all_leased: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct TouchRecord {
+    me: ServerId,
+    touches: BTreeMap<SessionId, Touch>,
+    standing: Standing,
+    /// `complete_at` from before the present leader, for the summary.
+    was_complete_at: Option<i64>,
+    term: Option<Term>,
+}
+
+fn ms(at: Instant) -> i64 {
+    at.millis() as i64
+}
+
+fn age(at: i64, now: Instant) -> i32 {
+    (ms(now) - at).clamp(0, i32::MAX.into()) as i32
+}
+
+fn ago(age_ms: i32, now: Instant) -> i64 {
+    ms(now) - i64::from(age_ms.max(0))
+}
+
+// On every member.
+impl TouchRecord {
+    pub fn new(me: ServerId, now: Instant) -> TouchRecord {
+        let standing = Standing { complete_at: None, contacts: BTreeMap::from([(me, ms(now))]) };
+        TouchRecord { me, touches: BTreeMap::new(), standing, was_complete_at: None, term: None }
+    }
+
+    pub fn touch(&mut self, session: SessionId, timeout_ms: i32, at: Instant) {
+        self.merge(session, Touch { at: ms(at), timeout_ms }, GRAIN_MS);
+    }
+
+    fn merge(&mut self, session: SessionId, new: Touch, grain_ms: i64) {
+        let known = self.touches.entry(session).or_insert(Touch { at: i64::MIN, timeout_ms: 0 });
+        if new.at > known.at + grain_ms || new.timeout_ms > known.timeout_ms {
+            *known = Touch { at: known.at.max(new.at), timeout_ms: known.timeout_ms.max(new.timeout_ms) };
+            self.term.iter_mut().for_each(|term| term.unsent.push(session));
+        }
+    }
+
+    fn merge_all(&mut self, list: &Touches, now: Instant) {
+        for &(session, age_ms, timeout_ms) in &list.sessions {
+            self.merge(session, Touch { at: ago(age_ms, now), timeout_ms }, 0);
+        }
+    }
+
+    pub fn may_be_touched_since(&self, session: SessionId, since: Instant) -> bool {
+        self.touches.get(&session).is_some_and(|touch| touch.at + GRAIN_MS >= ms(since))
+    }
+
+    /// `server` may have served clients until now, on a lease that this member has helped to give.
+    pub fn note_contact(&mut self, server: ServerId, now: Instant) {
+        self.standing.contacts.insert(server, ms(now));
+    }
+
+    /// This member is about to count for a leader's quorum, and lacks that leader's touches.
+    pub fn on_joining(&mut self) {
+        self.was_complete_at = self.standing.complete_at.take();
+    }
+
+    /// Forgets ended sessions, once they are many.
+    pub fn sweep(&mut self, table: &SessionTable) {
+        if self.touches.len() > table.len() * 5 / 4 + 64 {
+            self.touches.retain(|session, _| table.contains(*session));
+        }
+    }
+
+    fn list<'a>(&self, sessions: impl Iterator<Item = &'a SessionId>, end: ListEnd, now: Instant) -> Touches {
+        let entry =
+            |session: &SessionId| self.touches.get(session).map(|it| (*session, age(it.at, now), it.timeout_ms));
+        Touches { sessions: sessions.filter_map(entry).collect(), end: Some(end) }
+    }
+
+    pub fn summary(&self, now: Instant) -> Touches {
+        let contacts = self.standing.contacts.iter().map(|(server, at)| (*server, age(*at, now))).collect();
+        let complete_age_ms = self.was_complete_at.map(|at| age(at, now));
+        self.list(self.touches.keys(), ListEnd { complete_age_ms, contacts }, now)
+    }
+
+    /// `led`: of this member's lease. A relay that has waited in a socket must not hide a time without a quorum.
+    pub fn on_relay(&mut self, relay: &Touches, led: Instant, now: Instant) {
+        self.merge_all(relay, now);
+        if let Some(end) = &relay.end {
+            self.standing.complete_at = end.complete_age_ms.map(|age_ms| ago(age_ms, now).min(ms(led)));
+        }
+    }
+}
+
+// On the leader.
+impl TouchRecord {
+    pub fn begin_term(&mut self, now: Instant) {
+        assert!(self.term.is_none(), "a term begins before the last one has ended");
+        let summaries = BTreeMap::from([(self.me, self.standing.clone())]);
+        self.term = Some(Term { began: ms(now), summaries, ..Term::default() });
+        self.on_joining();
+    }
+
+    pub fn end_term(&mut self) {
+        self.term = None;
+    }
+
+    /// `voter`: the link of `from`, if that member votes.
+    pub fn on_summary(&mut self, from: ServerId, voter: Option<LinkId>, summary: &Touches, now: Instant) {
+        self.merge_all(summary, now);
+        let (Some(term), Some(end)) = (&mut self.term, &summary.end) else { return };
+        let contacts = end.contacts.iter().map(|(server, age_ms)| (*server, ago(*age_ms, now))).collect();
+        let complete_at = end.complete_age_ms.map(|age_ms| ago(age_ms, now));
+        term.summaries.insert(from, Standing { complete_at, contacts });
+        voter.into_iter().for_each(|link| _ = term.voters.entry(link).or_default());
+    }
+
+    /// Makes the record complete, and keeps it so.
+    pub fn advance(&mut self, ensemble: &Ensemble<'_>, table: &SessionTable, now: Instant) {
+        let Some(term) = &mut self.term else { return };
+        let led = ms(ensemble.led);
+        let complete_at = |id| term.summaries.get(&id).and_then(|it| it.complete_at);
+        if !ensemble.do_all_share {
+            term.summaries.values_mut().for_each(|it| it.complete_at = None);
+            (self.standing.complete_at, term.inherited) = (None, Vec::new());
+        } else if let Some(before) = self.standing.complete_at {
+            self.skip_gap(before, led.max(before));
+        } else if ms(now) <= term.began + GATHER_MS
+            && (ensemble.is_quorum)(&|id| complete_at(id).is_some())
+            && mark("silence carries across epochs")
+        {
+            let began = term.began;
+            let before = term.summaries.values().filter_map(|it| it.complete_at).max().unwrap_or(began);
+            term.gap_ms = began - before;
+            for (session, timeout_ms) in table.iter() {
+                self.touches.entry(session).or_insert(Touch { at: began, timeout_ms });
+                term.inherited.push(session);
+            }
+            self.skip_gap(before, began);
+        } else if ensemble.are_all_leased
+            && (ms(now) > term.began + GATHER_MS
+                || !(ensemble.is_quorum)(&|id| complete_at(id).is_some() || !term.summaries.contains_key(&id)))
+            && mark("a record begins with a touch of every session")
+        {
+            for (session, opened_ms) in table.iter() {
+                self.touch(session, table.longest_timeout_ms(session).unwrap_or(0).max(opened_ms), now);
+            }
+            self.standing.complete_at = Some(led);
+        }
+    }
+
+    /// The record is complete at `to`. No quorum is known to have worked since `from`.
+    fn skip_gap(&mut self, from: i64, to: i64) {
+        self.standing.complete_at = Some(to);
+        if to - from > GAP_MS_MAX && mark("an outage is nobody's silence") {
+            self.touches.values_mut().for_each(|it| it.at = it.at.max(to.min(it.at + to - from)));
+            self.term.iter_mut().flat_map(|term| term.voters.values_mut()).for_each(|has_all| *has_all = false);
+        }
+    }
+
+    /// The relays that are due, for the links that are still open.
+    pub fn take_relays(&mut self, is_open: impl Fn(LinkId) -> bool, now: Instant) -> Vec<(LinkId, Touches)> {
+        let Some(mut term) = self.term.take() else { return Vec::new() };
+        let end = ListEnd { complete_age_ms: self.standing.complete_at.map(|at| age(at, now)), contacts: Vec::new() };
+        let is_due = !term.unsent.is_empty() || ms(now) >= term.relayed_at + GRAIN_MS;
+        let is_complete = end.complete_age_ms.is_some();
+        term.voters.retain(|link, _| is_open(*link));
+        let relay = |(link, has_all): (&LinkId, &mut bool)| match (std::mem::replace(has_all, is_complete), is_complete)
+        {
+            (false, true) => Some((*link, self.list(self.touches.keys(), end.clone(), now))),
+            (true, _) if is_due || !is_complete => Some((*link, self.list(term.unsent.iter(), end.clone(), now))),
+            _ => None,
+        };
+        let relays = term.voters.iter_mut().filter_map(relay).collect();
+        if is_due {
+            (term.relayed_at, term.unsent) = (ms(now), Vec::new());
+        }
+        self.term = Some(term);
+        relays
+    }
+
+    /// Takes the inherited sessions that may end. The members of this epoch have reported all touches before `through`,
+    /// but for those that have gone silent and may have served until `stopped`.
+    pub fn take_expired(&mut self, through: Instant, stopped: Option<Instant>) -> Vec<SessionId> {
+        let (Some(term), Some(complete_at)) = (&mut self.term, self.standing.complete_at) else { return Vec::new() };
+        let through = ms(through).min(complete_at);
+        if term.inherited.is_empty() || through < term.checked_at + GRAIN_MS {
+            return Vec::new();
+        }
+        term.checked_at = through;
+        let summaries = &term.summaries;
+        let is_unreported = |by: &ServerId, of: &ServerId| {
+            by == of || !summaries.contains_key(of) && mark("an absent member may have served")
+        };
+        let contacts = summaries.iter().flat_map(|(by, it)| it.contacts.iter().filter(|(of, _)| is_unreported(by, of)));
+        let unreported = contacts.map(|(_, at)| at + limits::LEASE_FLOOR_MS as i64).max().max(stopped.map(ms));
+        let mut expired = Vec::new();
+        term.inherited.retain(|session| {
+            let Some(touch) = self.touches.get(session).filter(|touch| touch.at < term.began) else { return false };
+            // A gap that outlasts the leases has sent clients away, and they get a whole timeout to return.
+            let sent_away = (term.gap_ms > i64::from(touch.timeout_ms) / 3).then_some(term.began);
+            let touched = touch.at + GRAIN_MS + GAP_MS_MAX;
+            let lives =
+                through < earliest_expiry(touched, KnownTo::Quorum, unreported.max(sent_away), touch.timeout_ms);
+            expired.extend((!lives).then_some(*session));
+            lives
+        });
+        expired
+    }
+}
