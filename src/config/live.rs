@@ -133,6 +133,11 @@ impl Config {
     }
 
     #[doc(hidden)]
+    pub fn leader_priority(&self) -> u8 {
+        super::value::parse_long(self.value("ringkeeper.leaderPriority")).and_then(|it| it.try_into().ok()).unwrap_or(0)
+    }
+
+    #[doc(hidden)]
     pub fn has_linearizable_reads(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
     }

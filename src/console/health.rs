@@ -301,8 +301,12 @@ pub(super) async fn findings_alone(user: User) -> Answer {
 pub(super) async fn show(user: User) -> Answer {
     let findings = all_findings(&user).await?;
     let setting = |it: &EffectiveSetting| json!({ "key": it.key, "value": it.value, "origin": it.place.as_ref().map(ToString::to_string), "doc": it.doc });
+    let survey = async { Ok(user.console.control.machines.survey(SurveyKind::Metrics).await?) };
+    let report = user.console.state.report.get((), survey).await?;
+    let round_trips = report.replica.member.iter().flat_map(|member| &member.round_trips_us);
     Ok(Json(json!({
         "findings": findings,
+        "round_trips_ms": round_trips.map(|(id, micros)| (id.to_string(), *micros as f64 / 1e3)).collect::<Value>(),
         "settings": locked(&user.console.effective).iter().map(setting).collect::<Value>(),
         "notes": notices(&user, NoticeLevel::Info).collect::<Value>(),
     })))

@@ -211,6 +211,13 @@ impl Disk {
         Some(through)
     }
 
+    /// A durable write into a batch that has landed.
+    pub(crate) fn overwrite(&mut self, segment: SegmentId, offset: u64, block: &[u8]) {
+        let file = self.segments.get_mut(&segment.0).expect("it has just been read");
+        file[offset as usize..][..block.len()].copy_from_slice(block);
+        self.last_batch = Some((segment.0, 0));
+    }
+
     /// Stores the sectors of a write that survive.
     fn keep(&mut self, batch: &Batch, survives: impl Fn(usize) -> bool) {
         let Some(file) = self.segments.get_mut(&batch.segment.0) else { return };

@@ -5,6 +5,9 @@
 //! key (HMAC-SHA256). Apache and earlier releases ignore both the comment and the bytes behind a notification's view.
 //!
 //! A card admits the hosts that it names, not the caller that shows it. So a copy is useless on any other host.
+//! A server that is listed by name adds its present address, which DNS may not show yet.
+
+use std::net::IpAddr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -49,9 +52,17 @@ fn signature(key: &Key, hosts: &[u8]) -> Hmac<Sha256> {
     Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length").chain_update(hosts)
 }
 
+/// Precedes the present address of a server, among the hosts on its card.
+pub const ADDRESS_PREFIX: char = '@';
+
+pub fn address_entry(address: IpAddr) -> String {
+    format!("{ADDRESS_PREFIX}{}", address.to_canonical())
+}
+
 /// A framed notification, with the card of `own` behind it.
-pub fn attach(notification: &[u8], own: &Member, key: &Key) -> Bytes {
-    let hosts = own.hosts().collect::<Vec<_>>().join(" ");
+pub fn attach(notification: &[u8], own: &Member, address: Option<IpAddr>, key: &Key) -> Bytes {
+    let address = address.filter(|_| own.hosts().any(|host| host.parse::<IpAddr>().is_err())).map(address_entry);
+    let hosts = own.hosts().chain(address.as_deref()).collect::<Vec<_>>().join(" ");
     let signed = signature(key, hosts.as_bytes()).finalize().into_bytes();
     let payload = [&notification[LENGTH_BYTES..], &signed[..], hosts.as_bytes()].concat();
     [&(payload.len() as u32).to_be_bytes()[..], &payload].concat().into()
@@ -99,7 +110,7 @@ pub mod testing {
     pub fn call(line: &str, key: Option<&Key>) -> Vec<u8> {
         let (own, plain) = (Member::parse(line).unwrap(), notification().encode());
         let preamble = Preamble { version: PreambleVersion::V1, server: own.id, addresses: own.election_addresses() };
-        [preamble.encode(), key.map_or(plain.clone(), |key| attach(&plain, &own, key))].concat()
+        [preamble.encode(), key.map_or(plain.clone(), |key| attach(&plain, &own, None, key))].concat()
     }
 }
 
@@ -138,7 +149,7 @@ mod tests {
     #[test]
     fn a_reader_without_keys_sees_the_plain_notification_and_view() {
         let plain = notification().encode();
-        let signed = attach(&plain, &Member::parse("server.4=d:1:2").unwrap(), &KEY);
+        let signed = attach(&plain, &Member::parse("server.4=d:1:2").unwrap(), None, &KEY);
         assert!(is_on(&signed) && !is_on(&plain));
         assert_eq!(Notification::decode(vote::cut(&signed).unwrap().unwrap().0), Ok(notification()));
         let list = format!("{}server.4=d:1:2", key_line(&KEY));

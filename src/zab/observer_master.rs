@@ -102,8 +102,9 @@ impl ObserverMaster {
                     return Err(LearnerFault::EarlyNewLeaderAck);
                 }
                 // A quorum follows the leader that this server follows: there is nothing to wait for.
-                learner.stage = LinkStage::Acked;
-                self.learners.send_up_to_date(link, out);
+                if self.learners.on_new_leader_ack(link, out) {
+                    self.learners.send_up_to_date(link, out);
+                }
             }
             // A request for a lease is noted, and then forwarded like any other REVALIDATE.
             PacketKind::Revalidate => {

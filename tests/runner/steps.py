@@ -63,6 +63,7 @@ STEPS = [
     suite("admin", SYSTEM, "python3 tests/admin/run.py", "system debian jars39 monitoring"),
     pytest("servers-system", SYSTEM, "tests/servers -m system", "system debian jars39 chdb installing"),
     pytest("damage", SYSTEM, "tests/ensemble/test_damage.py", "debian"),
+    pytest("links", SYSTEM, "tests/ensemble/test_links.py -n 2", "system debian"),
     pytest("sick", SYSTEM, "tests/ensemble/test_sick.py -n 3", "system debian jars39"),
     pytest("space", SYSTEM, "tests/ensemble/test_space.py -n 3", "system debian"),
     pytest("callers", SYSTEM, "tests/ensemble/test_callers.py", "system debian jars39"),

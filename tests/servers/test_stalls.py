@@ -48,7 +48,7 @@ def test_a_deposed_leader_keeps_its_clients_at_the_real_size(ensemble, must_cut)
         assert client._reply(900)[1] == 0
         value, stat = client.get("/n")
         assert (value, stat.version, client.events) == (b"once", 2001, [(3, "/n")])
-    assert 'mode="Snap"' not in leader.words[before:]
+    assert not re.search('mode="Snap"|data was replaced', leader.words[before:])
 
 
 @pytest.mark.parametrize(("settings", "seconds"), [("ringkeeper.leaderTimeoutMs=60000\n", 3), ("", 1.2)], ids=["set", "calm_fixture"])

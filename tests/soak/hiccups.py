@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """The same pauses, cuts and stalled disks on three ringkeepers and on three Apache servers. Prints a table; needs root.
 
-Each member has a session of 10 s and one of 30 s, which write and read 20 times a second. Each kind of disturbance gets a new ensemble.
-Fails if a ringkeeper loses a connection to a disturbance of up to 2 s.
+Each member has sessions of 4, 10 and 30 s, which write and read 20 times a second. All disturbances hit one ensemble.
+Fails if a ringkeeper loses a connection of 10 or 30 s to a disturbance of up to 2 s.
 """
 
 import argparse
+import contextlib
 import itertools
 import sys
 import threading
@@ -18,10 +19,11 @@ from fixture import Ensemble, servers, wait_for  # noqa: E402
 
 # isort: split
 import isolated  # noqa: E402
+import relay  # noqa: E402
 
 from client import SessionLost  # noqa: E402
 
-KINDS, TIMEOUTS_MS = ("ringkeeper", "apache39"), (10_000, 30_000)
+KINDS, TIMEOUTS_MS = ("ringkeeper", "apache39"), (4_000, 10_000, 30_000)
 
 
 class Disturbed(Ensemble, isolated.Isolated):
@@ -81,19 +83,22 @@ def measure(ensemble, writers, how, whom, seconds):
     return [*(now - then for now, then in zip(counts(), before, strict=True)), gap]
 
 
-def series(kind, how, whom, options):
-    with Disturbed([kind] * 3, tick=2000, disks=True) as ensemble:
+def series(kind, options):
+    settings = relay.TLS if options.round_trip_ms else ""
+    with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, heap="1500m") as ensemble, contextlib.ExitStack() as stack:
         with ensemble.leader().connect() as client:
             client.create("/n")
             if options.znodes:
                 client.load("/tree", options.znodes)
+        if options.round_trip_ms:
+            stack.enter_context(relay.far(ensemble, options.round_trip_ms))
         writers = [Writer(member, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
         time.sleep(2)
-        results = [measure(ensemble, writers, how, whom, seconds) for seconds in options.seconds]
+        for how, whom in itertools.product(options.how, options.whom):
+            yield kind, how, whom, [measure(ensemble, writers, how, whom, seconds) for seconds in options.seconds]
         for writer in writers:
             writer.is_stopped = True
             writer.join()
-        return results
 
 
 def main():
@@ -102,16 +107,16 @@ def main():
         parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
     parser.add_argument("--seconds", nargs="+", type=float, default=[0.2, 0.5, 1, 2, 5])
     parser.add_argument("--znodes", type=int, default=0)
+    parser.add_argument("--round-trip-ms", type=float, default=0, help="between all members, which then speak TLS")
     options, lost = parser.parse_args(), 0
     isolated.enter(KINDS)
     servers.exit_on_signal()
-    print("| disturbance | server | lost connections, 10 s | lost connections, 30 s | lost sessions | elections | seconds without writes |")
-    print("|---" * 7 + "|")
-    for how, whom, kind in itertools.product(options.how, options.whom, options.kinds):
-        results = series(kind, how, whom, options)
+    print("| disturbance | server | lost connections, 4 s | 10 s | 30 s | lost sessions | elections | seconds without writes |")
+    print("|---" * 8 + "|")
+    for kind, how, whom, results in itertools.chain.from_iterable(series(kind, options) for kind in options.kinds):
         cells = (" ".join(str(round(it, 1)) for it in column) for column in zip(*results, strict=True))
         print(f"| {how}, {whom} | {kind} | {' | '.join(cells)} |", flush=True)
-        lost += sum(sum(it[:2]) for it, seconds in zip(results, options.seconds, strict=True) if kind == "ringkeeper" and seconds <= 2)
+        lost += sum(sum(it[1:3]) for it, seconds in zip(results, options.seconds, strict=True) if kind == "ringkeeper" and seconds <= 2)
     sys.exit(f"ringkeeper has lost {lost} connections within 2 s" if lost else 0)
 
 

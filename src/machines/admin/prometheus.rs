@@ -194,6 +194,14 @@ fn gauges(page: &mut Page, report: &Report) {
     let version = replica.host.version.split(',').next().unwrap_or_default();
     page.family("ringkeeper_info", "gauge", "always 1; the labels give the server's id, role and version");
     page.sample("", &[("id", &id), ("role", replica.server_state), ("version", version)], 1);
+    page.family(
+        "ringkeeper_round_trip_seconds",
+        "gauge",
+        "leader: the round trip of a ping to each follower and observer",
+    );
+    for (id, micros) in replica.member.iter().flat_map(|member| &member.round_trips_us) {
+        page.sample("", &[("server", &id.to_string())], *micros as f64 / 1e6);
+    }
     for gauge in OWN_GAUGES.iter().chain(GAUGES) {
         page.family(gauge.name, "gauge", gauge.help);
         if let Some(value) = (gauge.read)(&inputs) {

@@ -34,10 +34,13 @@ pub struct Booted {
 pub fn boot_with(media: &dyn BootMedia, settings: &AllSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
     let mut booted = boot(media, settings.base.clone(), seed, now)?;
     booted.replica.take_live_settings(settings);
+    booted.replica.core.storage.can_rewind = true;
     if let Some(member) = &mut booted.replica.member {
         member.hold_ms = settings.election_hold_ms;
         member.apache_limits = settings.apache_limits;
         member.false_alarms.configured_ms = settings.leader_timeout_ms;
+        member.priority.configured = settings.leader_priority;
+        member.backlog_bytes_max = settings.backlog_bytes_max;
     }
     Ok(booted)
 }

@@ -31,6 +31,7 @@ pub mod testing;
 mod tests;
 mod writers;
 
+pub use self::core::cut::{RewindOrder, Rewound};
 use core::Core;
 pub use core::{RecoveryPoints, StartTimes, TreeLimit};
 
@@ -186,6 +187,12 @@ impl Replica {
         self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
     }
 
+    /// The address from which this member has last dialled another one.
+    #[doc(hidden)]
+    pub fn on_own_address(&mut self, address: std::net::IpAddr) {
+        self.member.iter_mut().for_each(|member| member.on_own_address(address));
+    }
+
     /// The members' key, for the driver to keep, and to authenticate callers with.
     #[doc(hidden)]
     pub fn members_key(&self) -> Option<&Key> {
@@ -270,7 +277,12 @@ impl Replica {
         self.member.as_mut().expect(STANDALONE).on_reloaded(reloaded, &mut Turn { core: &mut self.core, now, out });
     }
 
-    /// Begins to move leadership to `wanted`, or to the follower that is furthest. Returns the successor.
+    #[doc(hidden)]
+    pub fn on_rewound(&mut self, outcome: Rewound, now: Now, out: &mut Effects) {
+        self.member.as_mut().expect(STANDALONE).on_rewound(outcome, &mut Turn { core: &mut self.core, now, out });
+    }
+
+    /// Begins to move leadership to `wanted`, or to the best follower. Returns the successor.
     ///
     /// Errors: why leadership cannot move now, for the operator.
     pub fn hand_over(&mut self, wanted: Option<ServerId>, now: Now, out: &mut Effects) -> Result<ServerId, String> {

@@ -24,6 +24,10 @@ pub struct AllSettings {
     pub election_hold_ms: u64,
     /// `ringkeeper.leaderTimeoutMs`.
     pub leader_timeout_ms: u64,
+    /// `ringkeeper.leaderPriority`.
+    pub leader_priority: u8,
+    /// How much may wait behind a synchronization. The simulator takes less than a server.
+    pub backlog_bytes_max: usize,
     /// `None`: an Apache member takes all that this one does.
     pub apache_limits: Option<ApacheLimits>,
 }

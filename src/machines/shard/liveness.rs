@@ -65,10 +65,12 @@ impl Touches {
     /// Records a sign of life of this connection's client (parity SE-11).
     #[inline]
     pub fn touch(&mut self, c: &mut Conn, lease: &Option<Lease>, now: Instant) {
-        c.touch_slot.at = TouchSlot::new(now).at;
+        let before = std::mem::replace(&mut c.touch_slot.at, TouchSlot::new(now).at);
         if let Some((_, at)) = self.sessions.get_mut(c.touch_slot.index as usize).filter(|it| it.0 == c.session) {
             *at = now;
         } else {
+            // In units of 1.024 ms this is 0.64 T, just before the usual libraries would have given up.
+            c.pings_late |= c.touch_slot.at.wrapping_sub(before).cast_signed() > c.timeout_ms / 8 * 5;
             c.touch_slot.index = self.sessions.len() as u32;
             self.sessions.push((c.session, now));
             if let (Some(conn_lease), Some(lease)) = (&mut c.lease, lease) {
@@ -223,7 +225,7 @@ impl Liveness {
     /// A quiet client is about to get an event.
     #[cold]
     pub(super) fn withhold_event(&mut self, c: &mut Conn) {
-        if !c.is_withheld && !c.has_unsent() && mark("a quiet client gets no event") {
+        if !c.is_withheld && !c.has_unsent() && !c.pings_late && mark("a quiet client gets no event") {
             (c.is_withheld, c.is_dirty) = (true, true);
             self.withheld.extend(c.lease.is_some().then_some(c.id));
         }
@@ -270,6 +272,10 @@ impl Liveness {
         let Some(c) = clients.conns.get_mut(conn).filter(|c| c.lease.is_some()) else { return false };
         c.timeout_ms = timeout_ms;
         self.enforce_lease(clients, conn, now, out)
+    }
+
+    pub(super) fn is_stale(&self, now: Instant) -> bool {
+        self.lease.is_some_and(|lease| now.millis_since(lease.led) > STALE_MS)
     }
 
     /// A lease never goes back: what was known under the last leader still holds.

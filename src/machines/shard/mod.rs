@@ -353,6 +353,13 @@ impl Shard {
         self.clients.wants_input(conn)
     }
 
+    /// Whether the connection has requests under way while no leader answers this member.
+    #[doc(hidden)]
+    pub fn waits_for_quorum(&self, conn: ConnId, now: Now) -> bool {
+        self.liveness.is_stale(now.mono)
+            && self.clients.conns.get(conn).is_some_and(|c| c.lease.is_some() && !c.queue.is_empty())
+    }
+
     /// How often the driver should call [`Shard::on_tick`], in milliseconds.
     pub const TICK_MS: u64 = 50;
 

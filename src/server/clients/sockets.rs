@@ -42,6 +42,8 @@ pub struct ClientSockets {
     conns: Vec<Option<Conn>>,
     /// Connections whose socket may have bytes. Each is here at most once (`Conn::queued`).
     ready: Vec<ConnId>,
+    /// Paused connections that their clients have closed. Each tick looks at them again.
+    ended_unread: Vec<ConnId>,
     /// Connections with output for which this turn had no time.
     unsent: Vec<ConnId>,
     held: Held,
@@ -149,6 +151,7 @@ impl ClientSockets {
         Ok(ClientSockets {
             conns: Vec::new(),
             ready: Vec::new(),
+            ended_unread: Vec::new(),
             unsent: Vec::new(),
             held: Held::new()?,
             backlogs: VecDeque::new(),
@@ -251,9 +254,13 @@ impl ClientSockets {
         for &id in &turn {
             let Some(conn) = get(&mut self.conns, id) else { continue };
             conn.queued = false;
-            if conn.broken && !machine.wants_input(id) {
-                // No client waits for its answers any more, and the shard does not want to read it.
-                self.hang_up(id, engine, machine, out);
+            if conn.ended && !machine.wants_input(id) {
+                // The shard would not read as far as the end. Without a quorum, it must not resubmit the client's writes.
+                if conn.broken || machine.waits_for_quorum(id, now) {
+                    self.hang_up(id, engine, machine, out);
+                } else {
+                    self.ended_unread.push(id);
+                }
                 continue;
             }
             if !machine.wants_input(id) || conn.secure.as_ref().is_some_and(|secure| secure.is_waiting()) {
@@ -508,6 +515,7 @@ impl ClientSockets {
 
     /// Resets closed connections whose clients have not read their last replies in time.
     pub fn on_tick(&mut self, now: Now) {
+        std::mem::take(&mut self.ended_unread).into_iter().for_each(|id| self.enqueue(id));
         // The poller does not report that the kernel has sent the last byte.
         let in_kernel = self.lingering.iter().filter(|(_, conn)| conn.sent == conn.output.len());
         for token in Vec::from_iter(in_kernel.map(|(token, _)| *token)) {

@@ -78,7 +78,7 @@ impl DiskPort {
             reloads: Helper::start("state-reader", executor.clone(), move |requests, replies| {
                 requests.iter().for_each(|order: ReloadOrder| replies.send([order.read(&dirs)]));
             })?,
-            note_writer: NoteWriter::start(settings.clone())?,
+            note_writer: NoteWriter::start(settings.clone(), executor.clone())?,
             background: background::add(bulk, settings.clone(), activity, spare, room.clone(), executor.clone()),
             room,
             checks: snapshot_check::add(bulk, settings.dirs, executor.clone()),
@@ -160,6 +160,7 @@ impl DiskPort {
             || self.background.has_news()
             || self.checks.has_news()
             || self.reloads.has_news()
+            || self.note_writer.rewound.has_pending()
             || self.room.has_pending()
     }
 

@@ -10,7 +10,7 @@
 //! runs, and is within one sector, so the file is overwritten in place.
 //!
 //! A thread keeps this file and `identity` up to date. Nobody waits for it, so a slow `dataDir` never holds up the
-//! journal.
+//! journal. The same thread rewinds the journal, because the notes must go back first.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -22,7 +22,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use ringkeeper_machines::replica::ProgressNote;
+use ringkeeper_machines::replica::{ProgressNote, RewindOrder, Rewound};
 use ringkeeper_state::journal::{NOTE, SegmentId};
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::is_same_directory;
@@ -32,6 +32,9 @@ use ringkeeper_wire::codec::stamp::Identity;
 use super::effects::DiskSettings;
 use super::files::{DataDirs, error_with_advice};
 use super::identity::Label;
+use super::journal_file::JournalFile;
+use crate::executor::helper::News;
+use crate::executor::wake::Wake;
 
 impl DataDirs {
     /// One folder, or two.
@@ -156,26 +159,33 @@ pub struct Ledger {
     pub identity: Option<Identity>,
 }
 
+#[derive(Default)]
+struct Orders {
+    ledger: Ledger,
+    rewind: Option<RewindOrder>,
+}
+
 /// Lives on: the replication core.
 pub struct NoteWriter {
     submitted: Ledger,
-    latest: Arc<Mutex<Ledger>>,
+    latest: Arc<Mutex<Orders>>,
+    pub rewound: Arc<News<Rewound>>,
     bell: Option<SyncSender<()>>,
     ended: Receiver<()>,
 }
 
 impl NoteWriter {
     /// Errors: the thread could not be started.
-    pub fn start(settings: DiskSettings) -> io::Result<NoteWriter> {
-        let latest = Arc::new(Mutex::new(Ledger::default()));
+    pub fn start(settings: DiskSettings, executor: Arc<Wake>) -> io::Result<NoteWriter> {
+        let (latest, rewound) = (Arc::new(Mutex::new(Orders::default())), Arc::new(News::new(executor)));
         let ((bell, rung), (ends, ended)) = (mpsc::sync_channel(1), mpsc::channel());
-        let theirs = latest.clone();
+        let (theirs, news) = (latest.clone(), rewound.clone());
         std::thread::Builder::new().name("scribe".to_owned()).spawn(move || {
             let files = settings.dirs.folders().map(NoteFile::new).collect();
-            NoteThread { settings, files, written: Ledger::default(), has_warned: false }.run(&theirs, &rung);
+            NoteThread { settings, files, written: Ledger::default(), has_warned: false }.run(&theirs, &rung, &news);
             drop(ends);
         })?;
-        Ok(NoteWriter { submitted: Ledger::default(), latest, bell: Some(bell), ended })
+        Ok(NoteWriter { submitted: Ledger::default(), latest, rewound, bell: Some(bell), ended })
     }
 
     #[inline]
@@ -183,10 +193,24 @@ impl NoteWriter {
         let ledger = Ledger { note: ledger.note.or(self.submitted.note), ..ledger };
         if ledger != self.submitted {
             self.submitted = ledger;
-            *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = ledger;
+            self.latest.lock().unwrap_or_else(PoisonError::into_inner).ledger = ledger;
             // If the channel is full, the thread is about to read the latest ledger anyway.
             self.bell.iter().for_each(|bell| _ = bell.try_send(()));
         }
+    }
+
+    pub fn rewind(&mut self, order: RewindOrder) {
+        self.submitted.note = Some(order.note);
+        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) =
+            Orders { ledger: self.submitted, rewind: Some(order) };
+        self.bell.iter().for_each(|bell| _ = bell.try_send(()));
+    }
+
+    #[inline]
+    pub fn take_rewound(&self) -> Option<Rewound> {
+        let mut news = self.rewound.has_pending().then(Vec::new)?;
+        self.rewound.take(&mut news);
+        news.pop()
     }
 }
 
@@ -205,7 +229,7 @@ struct NoteThread {
 }
 
 impl NoteThread {
-    fn run(&mut self, latest: &Mutex<Ledger>, rung: &Receiver<()>) {
+    fn run(&mut self, latest: &Mutex<Orders>, rung: &Receiver<()>, news: &News<Rewound>) {
         let mut sync_at: Option<Instant> = None;
         loop {
             let signal = match sync_at {
@@ -213,7 +237,13 @@ impl NoteThread {
                 None => rung.recv().map_err(RecvTimeoutError::from),
             };
             let is_last = signal == Err(RecvTimeoutError::Disconnected);
-            let ledger = *latest.lock().unwrap_or_else(PoisonError::into_inner);
+            let (ledger, rewind) = {
+                let mut orders = latest.lock().unwrap_or_else(PoisonError::into_inner);
+                (orders.ledger, orders.rewind.take())
+            };
+            if let Some(order) = rewind {
+                news.send([self.rewind(ledger, &order).unwrap_or_else(|why| Rewound::Refused(why.to_string()))]);
+            }
             let mut done = self.write(ledger);
             let is_due = sync_at.take_if(|at| *at <= Instant::now()).is_some() || is_last;
             if is_due {
@@ -228,6 +258,16 @@ impl NoteThread {
             }
             std::thread::sleep(PAUSE);
         }
+    }
+
+    /// Errors: nothing in the journal has changed.
+    fn rewind(&mut self, ledger: Ledger, order: &RewindOrder) -> io::Result<Rewound> {
+        let (plan, segment) = (order.plan(&self.settings.dirs).map_err(io::Error::other)?, order.note.segment);
+        self.write(ledger)?;
+        self.files.iter().try_for_each(NoteFile::sync)?;
+        let mut file = JournalFile::open(segment, &self.settings.dirs.segment_path(segment), true, false)?;
+        let written = plan.writes().try_for_each(|(offset, block)| file.write(offset, block));
+        Ok(written.map_or_else(|error| Rewound::Failed(error_with_advice(&error)), |()| Rewound::Done(plan.end)))
     }
 
     fn write(&mut self, ledger: Ledger) -> io::Result<()> {

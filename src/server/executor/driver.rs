@@ -420,6 +420,10 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             busy = true;
             replica.disk.reloads.take_news().into_iter().for_each(|state| replica.machine.on_reloaded(state, now, out));
         }
+        if let Some(outcome) = replica.disk.note_writer.take_rewound() {
+            busy = true;
+            replica.machine.on_rewound(outcome, now, out);
+        }
         replica.calls.run(&mut replica.machine, now, out);
         if !self.announced_serving && replica.machine.may_serve() {
             self.announced_serving = true;
@@ -448,6 +452,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         for effect in self.replica_out.disk.drain(..) {
             replica.disk.submit(effect);
+        }
+        if let Some(order) = replica.machine.take_rewind() {
+            replica.disk.note_writer.rewind(order);
         }
         if let Some(order) = replica.machine.take_room_order() {
             replica.disk.measure(order);

@@ -34,6 +34,10 @@ pub trait ShardMachine: Send + 'static {
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
     #[doc(hidden)]
+    fn waits_for_quorum(&self, _conn: ConnId, _now: Now) -> bool {
+        false
+    }
+    #[doc(hidden)]
     fn has_only_events(&self, _conn: ConnId) -> bool {
         false
     }
@@ -99,6 +103,8 @@ pub trait ReplicaMachine: Send + 'static {
     /// Once, where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
     #[doc(hidden)]
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
+    #[doc(hidden)]
+    fn on_own_address(&mut self, _address: std::net::IpAddr) {}
     /// The members' key, for the driver to keep, and to authenticate callers by.
     #[doc(hidden)]
     fn members_key(&self) -> Option<&[u8; 32]> {
@@ -128,6 +134,12 @@ pub trait ReplicaMachine: Send + 'static {
     fn take_succession(&mut self) -> Option<Succession> {
         None
     }
+    #[doc(hidden)]
+    fn take_rewind(&mut self) -> Option<replica::RewindOrder> {
+        None
+    }
+    #[doc(hidden)]
+    fn on_rewound(&mut self, _outcome: replica::Rewound, _now: Now, _out: &mut replica::Effects) {}
     #[doc(hidden)]
     fn note_writers(&mut self, _now: Now) {}
     #[doc(hidden)]
@@ -196,6 +208,9 @@ impl ShardMachine for shard::Shard {
     fn wants_input(&mut self, conn: ConnId) -> bool {
         self.wants_input(conn)
     }
+    fn waits_for_quorum(&self, conn: ConnId, now: Now) -> bool {
+        self.waits_for_quorum(conn, now)
+    }
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects) {
         self.on_turn_end(now, out);
     }
@@ -238,8 +253,17 @@ impl ReplicaMachine for replica::Replica {
     fn take_succession(&mut self) -> Option<Succession> {
         self.take_succession()
     }
+    fn take_rewind(&mut self) -> Option<replica::RewindOrder> {
+        self.take_rewind()
+    }
+    fn on_rewound(&mut self, outcome: replica::Rewound, now: Now, out: &mut replica::Effects) {
+        self.on_rewound(outcome, now, out);
+    }
     fn on_keys(&mut self, kept: Option<[u8; 32]>, fresh: [u8; 32]) {
         self.on_keys(kept, fresh);
+    }
+    fn on_own_address(&mut self, address: std::net::IpAddr) {
+        self.on_own_address(address);
     }
     fn members_key(&self) -> Option<&[u8; 32]> {
         self.members_key()

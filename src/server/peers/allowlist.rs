@@ -22,6 +22,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use ipnet::IpNet;
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::{Instant, PeerAddress};
+use ringkeeper_zab::card::ADDRESS_PREFIX;
 
 use super::resolve::{LookupFor, Resolver};
 use super::routes;
@@ -50,6 +51,8 @@ struct Host {
     /// When its name was looked up last; `None` also if it is no name.
     looked_up: Option<Instant>,
     is_resolving: bool,
+    /// The address on its card, until its name has got another address.
+    proven: Option<IpAddr>,
 }
 
 impl Host {
@@ -101,15 +104,29 @@ impl Allowlist {
     /// These hosts may call from now on. A host that leaves the list stays here until the server restarts: it must be
     /// able to learn that it was removed.
     pub fn admit(&mut self, hosts: Vec<String>) {
-        for host in hosts {
+        for host in hosts.into_iter().filter(|host| !host.starts_with(ADDRESS_PREFIX)) {
             let addresses = host.parse().into_iter().collect();
             self.members.entry(host).or_insert(Host { addresses, ..Host::default() });
         }
     }
 
+    /// The server with these hosts has proven that it is at `address` now.
+    pub fn admit_at(&mut self, hosts: Vec<String>, address: IpAddr) {
+        self.admit(hosts.clone());
+        let address = address.to_canonical();
+        for (name, host) in &mut self.members {
+            host.proven = if hosts.contains(name) { Some(address) } else { host.proven.filter(|it| *it != address) };
+        }
+    }
+
+    pub fn proven_address(&self, name: &str) -> Option<IpAddr> {
+        self.members.get(name)?.proven
+    }
+
     /// Whether [`Allowlist::admit`] would change nothing.
     pub fn knows_all(&self, hosts: &[String]) -> bool {
-        self.networks.is_none() || hosts.iter().all(|host| self.members.contains_key(host))
+        self.networks.is_none()
+            || hosts.iter().all(|host| host.starts_with(ADDRESS_PREFIX) || self.members.contains_key(host))
     }
 
     /// Whether a connection from there is taken, as far as is known.
@@ -129,7 +146,10 @@ impl Allowlist {
     fn hosts_at(&self, from: IpAddr) -> impl Iterator<Item = &String> {
         let from = from.to_canonical();
         let is_its = move |address: &IpAddr| *address == from || is_usual_loopback(from) && is_local(address);
-        self.members.iter().filter(move |(_, host)| host.addresses.iter().any(is_its)).map(|(name, _)| name)
+        self.members
+            .iter()
+            .filter(move |(_, host)| host.addresses.iter().chain(&host.proven).any(is_its))
+            .map(|(name, _)| name)
     }
 
     /// The listed host names for a caller's address. A caller from another address may be any member, and gets all
@@ -190,9 +210,12 @@ impl Allowlist {
         let Ok(found) = found else { return };
         let mut gained = Vec::from_iter(found.iter().map(|address| address.ip().to_canonical()));
         let before = std::mem::replace(&mut host.addresses, gained.clone());
+        host.proven
+            .take_if(|it| gained.contains(it) || !before.is_empty() && !gained.iter().any(|new| before.contains(new)));
         gained.retain(|address| !before.is_empty() && !before.contains(address));
         // A member has moved to where another one was, whose name may have no record at present.
         for (_, other) in self.members.iter_mut().filter(|(other, _)| *other != name && is_name(other)) {
+            other.proven.take_if(|address| gained.contains(address));
             other.addresses.retain(|address| !gained.contains(address));
         }
     }
@@ -211,6 +234,19 @@ impl Allowlist {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_proven_address_counts_until_dns_has_caught_up() {
+        let mut callers = Allowlist::new(Allowed { hosts: vec!["zk".into()], networks: Some(Vec::new()) });
+        let answer = |callers: &mut Allowlist, at: &str| {
+            callers.on_answer(LookupFor::Caller, "zk", &Ok(vec![SocketAddr::new(at.parse().unwrap(), 0)]));
+            ["10.0.0.1", "10.0.0.2", "10.0.0.3"].map(|from| admits(callers, from))
+        };
+        assert_eq!(answer(&mut callers, "10.0.0.1"), [true, false, false]);
+        callers.admit_at(vec!["zk".into(), "@10.0.0.2".into()], "10.0.0.2".parse().unwrap());
+        assert_eq!(answer(&mut callers, "10.0.0.1"), [true, true, false]);
+        assert_eq!(answer(&mut callers, "10.0.0.3"), [false, false, true]);
+    }
 
     fn admits(callers: &Allowlist, from: &str) -> bool {
         callers.admits(from.parse().unwrap())

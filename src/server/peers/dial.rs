@@ -115,10 +115,14 @@ fn error_text(error: &io::Error) -> String {
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
+/// A proof of life cannot overtake what the kernel has taken.
+const UNSENT_BYTES_MAX: u32 = 512 << 10;
+
 /// The options of every connection between members.
 pub fn prepare(stream: &TcpStream, keepalive: KeepAlive) {
     // Packets are written whole; waiting for more of them to share a segment only delays the peer.
     let _ = stream.set_nodelay(true);
+    let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     if keepalive == KeepAlive::On {
         let _ = SockRef::from(stream).set_keepalive(true);
     }
@@ -133,6 +137,9 @@ impl Peers {
             if let Ok(ip) = address.host.parse() {
                 self.attempt(id, Candidate::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
             } else {
+                if let Some(ip) = self.allowlist.proven_address(&address.host) {
+                    self.attempt(id, Candidate::Listed(SocketAddr::new(ip, address.port)), poller, now.mono);
+                }
                 let last = self.allowlist.last_addresses(&address.host).iter();
                 let last = Vec::from_iter(last.map(|ip| SocketAddr::new(*ip, address.port)));
                 let Some(Link { state: LinkState::Dialling(dial), unconfirmed, .. }) = self.links.get_mut(&id) else {
@@ -216,6 +223,7 @@ impl Peers {
             Err(error) => return self.note_failure(id, error_text(&error)),
         };
         dial.later.extend(from.map(|_| Candidate::Usual(to)));
+        self.keys.iter_mut().for_each(|keys| keys.own_address = stream.local_addr().ok().map(|at| at.ip()));
         let serial = self.claim(TokenOwner::Attempt(id));
         if let Err(error) = poller.register(&stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);

@@ -7,7 +7,7 @@
 //!
 //! Until then the replica knows nothing of the link. Such links are bounded in time, in bytes and in number.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_sys::random;
@@ -102,6 +102,11 @@ impl Peers {
         };
         match shown {
             Shown::NotYet => {}
+            Shown::Hosts(hosts) if hosts.contains(&card::address_entry(from.ip())) => {
+                tracing::info!(%from, hosts = hosts.join(","), "a server at a new address has the members' key: it is let in");
+                self.allowlist.admit_at(hosts, from.ip());
+                self.drop_unauthenticated(link, now);
+            }
             Shown::Hosts(hosts) if !self.allowlist.knows_all(&hosts) => {
                 tracing::info!(%from, hosts = hosts.join(","), "a server that is not in this one's list has the members' key: it is let in");
                 self.allowlist.admit(hosts);
@@ -171,12 +176,14 @@ pub struct Keys {
     pub kept: Option<Key>,
     /// `None` once the replica has been told.
     fresh: Option<Key>,
+    /// The source of the last dial, until the replica has been told.
+    pub own_address: Option<IpAddr>,
 }
 
 impl Keys {
     /// Blocks.
     pub fn read(zoo_cfg: ZooCfg) -> Keys {
-        Keys { kept: read_key(&zoo_cfg), fresh: Some(random::secret()), zoo_cfg }
+        Keys { kept: read_key(&zoo_cfg), fresh: Some(random::secret()), own_address: None, zoo_cfg }
     }
 }
 
@@ -184,6 +191,7 @@ impl Peers {
     /// Gives the replica the key at first, and keeps every other one that it has later.
     pub(super) fn persist_key(&mut self, machine: &mut impl ReplicaMachine) {
         let Some(keys) = &mut self.keys else { return };
+        keys.own_address.take().into_iter().for_each(|address| machine.on_own_address(address));
         if let Some(fresh) = keys.fresh.take() {
             machine.on_keys(keys.kept, fresh);
         }

@@ -374,6 +374,8 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Al
         spares_history: config.history_bounds().is_on(),
         election_hold_ms: config.election_hold_ms(),
         leader_timeout_ms: config.leader_timeout_ms(),
+        leader_priority: config.leader_priority(),
+        backlog_bytes_max: ringkeeper_wire::base::limits::BACKLOG_BYTES_MAX,
         apache_limits: apache_limits(config),
     }
 }

@@ -96,6 +96,8 @@ impl<M: Machine> Cluster<M> {
                 snapshots_by_bytes: self.plan.snapshots_by_bytes,
                 // Until `tend_history` runs, nothing would answer the purge.
                 spares_history: false,
+                leader_priority: u8::from(self.plan.preferred == Some(member)),
+                backlog_bytes_max: self.plan.backlog_bytes_max.unwrap_or(limits::BACKLOG_BYTES_MAX),
                 election_hold_ms: limits::ELECTION_HOLD_MS,
                 leader_timeout_ms: self
                     .plan

@@ -56,6 +56,7 @@ impl<M: Machine> Cluster<M> {
             MemberEvent::Disk(news) => self.on_disk_news(member, news),
             MemberEvent::DiskLands => self.disk_lands(member),
             MemberEvent::Rereads(order) => self.read_for_reload(member, &order),
+            MemberEvent::Rewinds(rewind) => self.continue_rewind(member, rewind),
             MemberEvent::StretchSteps(link) => self.stretch_steps(member, link),
             MemberEvent::Measures => self.measure_room(member),
             MemberEvent::Room(news) => self.tell_of_room(member, news),
@@ -155,6 +156,7 @@ impl<M: Machine> Cluster<M> {
             }
         }
         self.take_room_order(member);
+        self.take_rewind(member);
         for effect in out.peer {
             self.peer_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
             if !self.members[member].count_effect() {

@@ -51,7 +51,7 @@ pub struct FileFaultState {
     /// The files as they once were.
     backup: Option<Box<(Disk, EpochFiles)>>,
     /// The last note that the replica has asked for. The files lag behind.
-    note: Option<ProgressNote>,
+    pub(super) note: Option<ProgressNote>,
     /// The accepted and the current epoch that it has last acted on. A write that ends with a crash promises nothing.
     epochs: (i64, i64),
     /// The epochs before a file fault that no start has seen yet.

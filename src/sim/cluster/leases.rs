@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use ringkeeper_wire::marks::mark;
+
 use super::machine::Machine;
 use super::member::DRIFT_PER_MILLE;
 use super::world::{Cluster, Connection};
@@ -38,15 +40,20 @@ pub struct Belief {
     told: u64,
     /// Output has waited for the client, whose stall is no fault of the server.
     has_backlog: bool,
+    /// The longest time from one answered request to the answer of the next.
+    longest_pause: u64,
 }
 
 impl Belief {
     pub fn new(now: u64) -> Belief {
-        Belief { answered: now, told: now, has_backlog: false }
+        Belief { answered: now, told: now, has_backlog: false, longest_pause: 0 }
     }
 
     /// The shard has output that it does not withhold.
     pub fn on_output(&mut self, asked_at: u64, now: u64) {
+        if asked_at > self.answered {
+            self.longest_pause = self.longest_pause.max(now - self.answered);
+        }
         self.answered = self.answered.max(asked_at);
         self.told = if std::mem::replace(&mut self.has_backlog, true) { self.told.max(asked_at) } else { now };
     }
@@ -57,7 +64,9 @@ impl Belief {
 
     /// The client's clock may drift as the members' do.
     fn holds(&self, timeout_ms: i32, now: u64) -> bool {
-        now - self.told < timeout_ms as u64 * (666 - 2 * DRIFT_PER_MILLE)
+        // No library that is promised more lets so much time pass.
+        let pings_late = self.longest_pause > timeout_ms as u64 * 620 && mark("a client pings late");
+        now - if pings_late { self.answered } else { self.told } < timeout_ms as u64 * (666 - 2 * DRIFT_PER_MILLE)
     }
 }
 
@@ -78,7 +87,7 @@ impl<M: Machine> Cluster<M> {
             let believes = |(id, Connection { link, belief, .. }): &(&u64, &Connection)| {
                 let is_told = !link.severed && (link.closing || !link.at_server);
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(**id));
-                // A new leader knows only the timeout of the transaction.
+                // After a restart, a leader knows only the timeout of the transaction.
                 let timeout_ms = link.checker.timeout_ms.min(opened_ms);
                 link.checker.session == session && is_used && !is_told && belief.holds(timeout_ms, self.now)
             };

@@ -58,6 +58,8 @@ mod plan;
 mod quorum;
 mod recovery;
 mod restores;
+mod rewinds;
+mod routes;
 mod sabotages;
 #[cfg(test)]
 mod scenarios;

@@ -13,6 +13,7 @@ use ringkeeper_wire::base::LinkId;
 
 use super::link_checker::PeerLinkChecker;
 use super::packets::PacketReader;
+use super::routes::Route;
 use crate::net::pieces;
 use crate::rng::Rng;
 
@@ -41,11 +42,13 @@ pub struct End {
     pub held: Vec<OnWire>,
     /// How many bytes are on their way to this end.
     pub under_way: usize,
-    /// The sender to this end waits until all its bytes have arrived.
-    pub drain_asked: bool,
+    /// The sender to this end waits until so many more of its bytes have arrived.
+    pub drain_asked: Option<usize>,
     /// Since when the sender to this end gets no acknowledgements.
     pub unacknowledged_since: Option<u64>,
     arrives: u64,
+    /// When the last byte to this end will have left its sender.
+    leaves: u64,
 }
 
 pub struct Wire {
@@ -63,10 +66,14 @@ pub struct Network {
     pub(super) wire_count: u64,
     /// The blocked paths: from which member to which.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// From which member to which. The others are short and wide.
+    pub routes: BTreeMap<(usize, usize), Route>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,
     /// Dialled connections that are not accepted yet, with the bytes to be sent then.
     pub dials: BTreeMap<(usize, LinkId), Vec<u8>>,
     accepted_count: u64,
+    /// A member is told of a drained link. What it sends now, it has submitted earlier.
+    pub is_refilling: bool,
 }
 
 /// A planned message: its microsecond, its wire and the end that it reaches.
@@ -86,9 +93,10 @@ impl Network {
             dead: false,
             held: Vec::new(),
             under_way: 0,
-            drain_asked: false,
+            drain_asked: None,
             unacknowledged_since: None,
             arrives: 0,
+            leaves: 0,
         };
         let ends = [end(caller.0, caller.1, caller.2), End { open: true, ..end(called.0, called.1, accepted) }];
         self.ends.insert((called.0, accepted), (self.wire_count, 1));
@@ -116,6 +124,14 @@ impl Network {
     /// The wire of a member's `link`, and the member's end.
     pub fn find(&self, member: usize, link: LinkId) -> Option<(u64, usize)> {
         self.ends.get(&(member, link)).copied()
+    }
+
+    pub fn route(&self, from: usize, to: usize) -> Route {
+        self.routes.get(&(from, to)).copied().unwrap_or_default()
+    }
+
+    fn route_to(&self, wire: u64, to: usize) -> Route {
+        self.wires.get(&wire).map(|it| self.route(it.ends[1 - to].member, it.ends[to].member)).unwrap_or_default()
     }
 
     pub fn is_blocked(&self, wire: u64, to: usize) -> bool {
@@ -147,7 +163,10 @@ impl Network {
         delay: u64,
         rng: &mut Rng,
     ) -> Vec<Scheduled> {
+        let route = self.route_to(wire, 1 - from);
         let Some(end) = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[1 - from]) else { return Vec::new() };
+        end.leaves = end.leaves.max(now) + route.bytes_per_ms.map_or(0, |rate| bytes.len() as u64 * 1000 / rate);
+        let now = end.leaves + route.delay_us;
         end.under_way += bytes.len();
         let parts = pieces(bytes, rng);
         parts.into_iter().map(|part| (end.arrival(now, delay, rng), wire, 1 - from, OnWire::Bytes(part))).collect()
@@ -163,6 +182,7 @@ impl Network {
         delay: u64,
         rng: &mut Rng,
     ) -> Option<Scheduled> {
+        let now = now + self.route_to(wire, to).delay_us;
         let end = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[to])?;
         Some((end.arrival(now, delay, rng), wire, to, what))
     }

@@ -2,6 +2,7 @@
 
 use ringkeeper_machines::replica::{PeerNews, PeerPort};
 use ringkeeper_wire::base::{LinkId, PeerAddress};
+use ringkeeper_wire::marks::mark;
 
 use super::lasting_faults::FOR_GOOD_US;
 use super::machine::Machine;
@@ -69,7 +70,14 @@ impl<M: Machine> Cluster<M> {
         let delay = self.peer_rng.latency(self.plan.peer_delay_us);
         let mut timeout_us = timeout_ms * 1000;
         match to.iter().find_map(|address| self.resolve(address).filter(|goal| self.listens(*goal, address.port))) {
-            Some((goal, port)) => self.schedule_in(delay, WorldEvent::Called { caller, life, link, goal, port }),
+            Some((goal, port)) => match self.network.route(caller, goal) {
+                route if route.failing_lookups > 0 && self.peer_rng.below(1000) < route.failing_lookups => {
+                    timeout_us = delay
+                }
+                route => {
+                    self.schedule_in(delay + route.dial_us(), WorldEvent::Called { caller, life, link, goal, port })
+                }
+            },
             None => timeout_us = delay,
         }
         self.schedule_in(timeout_us, WorldEvent::CallFails { caller, life, link });
@@ -156,7 +164,9 @@ impl<M: Machine> Cluster<M> {
             let learner = wire.ends[0].member;
             if side == 0 {
                 for request in wire.checker.on_learner(bytes, &standing, &mut self.ledger)? {
-                    self.check_not_abandoned(member, request, self.now)?;
+                    if !self.network.is_refilling {
+                        self.check_not_abandoned(member, request, self.now)?;
+                    }
                 }
             } else {
                 let news = wire.checker.on_leader(bytes, &standing, self.now, &mut self.ledger)?;
@@ -200,18 +210,18 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn tell_drained(&mut self, member: usize, link: LinkId) {
         let Some((id, side)) = self.network.find(member, link) else { return };
         if let Some(end) = self.network.wires.get_mut(&id).map(|wire| &mut wire.ends[1 - side]) {
-            end.drain_asked = true;
+            end.drain_asked = Some(end.under_way);
         }
         self.notify_if_drained(id, 1 - side);
     }
 
-    /// Tells the sender if no bytes are on their way any more. Called when bytes arrive, or the sender asks.
+    /// Tells the sender if the bytes that it waits for have arrived. Called when bytes arrive, or the sender asks.
     fn notify_if_drained(&mut self, id: u64, side: usize) {
         let Some(wire) = self.network.wires.get_mut(&id) else { return };
         let sender = &wire.ends[1 - side];
         let (member, life, link) = (sender.member, sender.life, sender.link);
         let end = &mut wire.ends[side];
-        if end.under_way == 0 && std::mem::take(&mut end.drain_asked) {
+        if end.drain_asked.take_if(|owed| *owed == 0).is_some() {
             let delay = self.peer_rng.latency(self.plan.peer_delay_us);
             self.schedule_in(delay, WorldEvent::Drained { member, life, link });
         }
@@ -226,7 +236,10 @@ impl<M: Machine> Cluster<M> {
             self.schedule_at(stopped, WorldEvent::Drained { member, life, link });
             return Ok(());
         }
-        self.peer_turn(member, PeerNews::Drained { link })
+        self.network.is_refilling = mark("a link's queue is part of the link");
+        let outcome = self.peer_turn(member, PeerNews::Drained { link });
+        self.network.is_refilling = false;
+        outcome
     }
 
     /// A member closes its end of a wire. If the wire was dead, or the other member was gone unnoticed, the bytes sent
@@ -294,6 +307,7 @@ impl<M: Machine> Cluster<M> {
         let (member, link) = (end.member, end.link);
         if let OnWire::Bytes(bytes) = &what {
             end.under_way -= bytes.len();
+            end.drain_asked = end.drain_asked.map(|owed| owed.saturating_sub(bytes.len()));
         }
         let alive = self.members[member].life == end.life && self.members[member].server.is_some();
         self.notify_if_drained(id, side);

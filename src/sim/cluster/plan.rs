@@ -140,6 +140,10 @@ pub struct Plan {
     pub(crate) repeats: bool,
     /// `ringkeeper.leaderTimeoutMs` of the first member. The others have the default.
     pub(crate) leader_timeout_ms: Option<u64>,
+    /// The member with a `ringkeeper.leaderPriority`.
+    pub(crate) preferred: Option<usize>,
+    /// In the place of a server's limit. It also sets the window of a link.
+    pub(crate) backlog_bytes_max: Option<usize>,
     /// How long it takes to read the disk again; `None`: up to a tick.
     pub(crate) reload_us: Option<u64>,
     /// A scenario says what clients do.
@@ -317,6 +321,7 @@ impl Plan {
             shares_byte: rng.chance(200),
             repeats: rng.chance(400),
             leader_timeout_ms: rng.chance(200).then(|| rng.between(200, 450)),
+            backlog_bytes_max: rng.clone().fork().chance(400).then_some(2 << 20),
             ..Plan::default()
         }
     }

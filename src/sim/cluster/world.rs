@@ -144,6 +144,7 @@ pub enum MemberEvent {
     EpochTold,
     /// The state is read from the disk again.
     Rereads(Box<ReloadOrder>),
+    Rewinds(Box<super::rewinds::RewindUnderWay>),
     /// A stretch of the journal is read for a learner.
     StretchSteps(LinkId),
     ShardTick {
@@ -333,6 +334,7 @@ impl<M: Machine> Cluster<M> {
             self.schedule_in(300_000, WorldEvent::Operator);
         }
         let end = self.now + self.plan.duration_ms * 1000;
+        self.draw_routes(end);
         if self.has_restores() {
             self.run_with_restores(end)?;
         } else if self.ledger.has_leaders && self.options.sabotage.is_none() {
@@ -341,6 +343,7 @@ impl<M: Machine> Cluster<M> {
             self.test_recovery(&mut rng)?;
         }
         self.run_until(end)?;
+        self.network.routes.clear();
         self.heal_and_check()?;
         self.check_writer_notes()
     }

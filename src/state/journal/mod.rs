@@ -7,6 +7,7 @@
 //!
 //! A member of an ensemble may have to take over another lineage. It starts in fresh segments
 //! ([`Journal::restart`]), and a snapshot that names the first of them as its floor decides which lineage counts.
+//! Uncommitted records at the end are taken off in place (`rewind.rs`).
 //!
 //! Does not know: what a transaction means, or how bytes reach a disk. The driver carries out [`DiskEffect`]s.
 
@@ -19,6 +20,7 @@ pub mod packing;
 mod reach;
 mod recover;
 mod restart;
+mod rewind;
 mod walk;
 mod writer;
 #[cfg(any(test, feature = "testing"))]
@@ -26,6 +28,7 @@ pub mod written;
 
 pub use reach::{Reach, Spared, Standing, Succession};
 pub use recover::{Damage, JournalPosition, Recovery, SegmentSpan, identity_in, peek_records, record_zxid};
+pub use rewind::{JournalEnd, Rewind};
 use ringkeeper_wire::base::Zxid;
 pub use walk::{ChainFault, ReadSegment, Walk, WalkError, Walked, starts_after};
 pub use writer::{Journal, JournalStats};

@@ -105,7 +105,7 @@ pub struct Walk {
 #[derive(Debug)]
 pub struct Walked<'a> {
     pub(super) header: BatchHeader,
-    bytes: &'a [u8],
+    pub(super) bytes: &'a [u8],
 }
 
 impl Walked<'_> {

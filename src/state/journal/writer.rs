@@ -75,7 +75,7 @@ pub(super) struct Lineage {
 #[derive(Debug)]
 pub(super) struct CurrentSegment {
     id: SegmentId,
-    offset: u64,
+    pub offset: u64,
     bytes: u64,
 }
 

@@ -276,6 +276,8 @@ pub struct MemberReport {
     pub foreign_members: Vec<ServerId>,
     /// The members that keep rejoining this server.
     pub flapping_learners: Vec<ServerId>,
+    /// On a leader: the round trip to each learner.
+    pub round_trips_us: Vec<(ServerId, u64)>,
 }
 
 /// An election, as one member saw it.

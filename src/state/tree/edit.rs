@@ -1,5 +1,7 @@
 //! The few operations that change a tree's index; nothing else writes to it. Each keeps the other indexes correct,
-//! records its inverse in an open savepoint, and saves znodes that an open snapshot has not visited yet.
+//! records its inverse for savepoints and checkpoints, and saves znodes that an open snapshot has not visited yet.
+
+use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{Acl, Zxid};
 use smallvec::SmallVec;
@@ -22,35 +24,95 @@ enum UndoStep {
     QuotaRemoved { path: Box<str> },
 }
 
-/// The steps since the savepoint.
+/// The tree at one moment, as a place in the steps.
+#[derive(Clone, Copy)]
+struct Moment {
+    steps: usize,
+    /// The next ACL id, which is restored as it was.
+    next_acl: u32,
+}
+
+/// The steps since the savepoint, or since the oldest checkpoint.
 #[derive(Default)]
 pub(super) struct Undo {
-    steps: Vec<UndoStep>,
-    /// The next ACL id, which is restored as it was.
-    next_acl: Option<u32>,
+    steps: VecDeque<UndoStep>,
+    /// How many steps were forgotten in front.
+    forgotten: usize,
+    savepoint: Option<Moment>,
+    /// The moment after each transaction that may yet be the last one.
+    checkpoints: VecDeque<(Zxid, Moment)>,
+    is_on: bool,
 }
+
+/// The memory of so many steps and checkpoints is kept for the next ones.
+const SPARE_STEPS: usize = 4096;
 
 impl Undo {
     pub fn is_open(&self) -> bool {
-        self.next_acl.is_some()
+        self.savepoint.is_some()
     }
 
     #[inline]
     fn note(&mut self, step: impl FnOnce() -> UndoStep) {
-        if self.next_acl.is_some() {
-            self.steps.push(step());
+        if self.is_on {
+            self.steps.push_back(step());
         }
     }
 }
 
 impl Tree {
+    #[inline]
+    fn moment(&self) -> Moment {
+        Moment { steps: self.undo.forgotten + self.undo.steps.len(), next_acl: self.acls.next() }
+    }
+
+    /// From now on the tree can return to what it is, the state at `zxid`.
+    #[doc(hidden)]
+    #[inline]
+    pub fn checkpoint(&mut self, zxid: Zxid) {
+        self.undo.checkpoints.push_back((zxid, self.moment()));
+        self.undo.is_on = true;
+    }
+
+    /// The last checkpoint includes the edits since, which belong to no transaction.
+    #[doc(hidden)]
+    pub fn extend_checkpoint(&mut self) {
+        self.undo.checkpoints.pop_back().into_iter().for_each(|(zxid, _)| self.checkpoint(zxid));
+    }
+
+    /// No transaction up to `committed` will be taken back.
+    #[doc(hidden)]
+    #[inline]
+    pub fn forget_checkpoints(&mut self, committed: Zxid) {
+        let undo = &mut self.undo;
+        if undo.checkpoints.get(1).is_none_or(|(zxid, _)| *zxid > committed) {
+            return;
+        }
+        undo.checkpoints.drain(..undo.checkpoints.partition_point(|(zxid, _)| *zxid <= committed) - 1);
+        let (_, Moment { steps, .. }) = undo.checkpoints[0];
+        undo.steps.drain(..steps - std::mem::replace(&mut undo.forgotten, steps));
+        if undo.checkpoints.len() == 1 {
+            undo.steps.shrink_to(SPARE_STEPS);
+            undo.checkpoints.shrink_to(SPARE_STEPS);
+        }
+    }
+
+    /// Takes back all transactions behind `zxid`. False, and nothing changes, if there is no such checkpoint.
+    #[doc(hidden)]
+    pub fn return_to(&mut self, zxid: Zxid) -> bool {
+        let Ok(at) = self.undo.checkpoints.binary_search_by_key(&zxid, |(zxid, _)| *zxid) else { return false };
+        self.undo.checkpoints.truncate(at + 1);
+        self.undo_since(self.undo.checkpoints[at].1);
+        true
+    }
+
     /// Begins a savepoint: everything from here on can be undone. There is one level only.
     ///
     /// # Panics
     /// If one is open already.
     pub fn savepoint(&mut self) {
         assert!(!self.undo.is_open(), "a savepoint inside a savepoint");
-        self.undo.next_acl = Some(self.acls.next());
+        (self.undo.savepoint, self.undo.is_on) = (Some(self.moment()), true);
     }
 
     /// Ends the savepoint and keeps its changes.
@@ -58,8 +120,11 @@ impl Tree {
     /// # Panics
     /// Without a savepoint.
     pub fn release(&mut self) {
-        assert!(self.undo.next_acl.take().is_some(), "release without a savepoint");
-        self.undo.steps.clear();
+        assert!(self.undo.savepoint.take().is_some(), "release without a savepoint");
+        if self.undo.checkpoints.is_empty() {
+            self.undo.is_on = false;
+            self.undo.steps.clear();
+        }
     }
 
     /// Takes back everything since the savepoint, in reverse. The tree is what it was, to the order of
@@ -68,9 +133,14 @@ impl Tree {
     /// # Panics
     /// Without a savepoint.
     pub fn rollback(&mut self) {
-        let next_acl = self.undo.next_acl.take().expect("rollback without a savepoint");
+        let savepoint = self.undo.savepoint.take().expect("rollback without a savepoint");
+        self.undo_since(savepoint);
+    }
+
+    fn undo_since(&mut self, Moment { steps: first, next_acl }: Moment) {
+        self.undo.is_on = false;
         let mut steps = std::mem::take(&mut self.undo.steps);
-        for step in steps.drain(..).rev() {
+        for step in steps.drain(first - self.undo.forgotten..).rev() {
             match step {
                 UndoStep::Linked { slot } => {
                     self.unlink(slot);
@@ -87,7 +157,7 @@ impl Tree {
                 }
             }
         }
-        self.undo.steps = steps;
+        (self.undo.steps, self.undo.is_on) = (steps, !self.undo.checkpoints.is_empty());
         self.acls.set_next(next_acl);
     }
 

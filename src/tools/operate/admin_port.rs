@@ -24,6 +24,18 @@ impl AdminPort {
         request(&options, &self.admin.clone().unwrap_or_else(usual), method, target)
     }
 
+    /// As [`AdminPort::ask_each`], for the other members of the first server's ensemble.
+    pub(super) fn ask_others(
+        &self,
+        method: &str,
+        target: &str,
+    ) -> Result<impl Iterator<Item = Result<Value, String>>, String> {
+        let options = self.connect.options()?;
+        let ports = AdminPorts::new(&options, self.admin.as_deref())?;
+        let others = ports.others(&options, &ports.choose(&options)?);
+        Ok(others.into_iter().map(move |server| request(&options, &server.to_string(), method, target)))
+    }
+
     /// Asks the ports of a list in `--admin` one by one, as the iterator advances. Ports that do not answer a probe are
     /// reported and skipped. Errors: no port answers.
     pub(super) fn ask_each(

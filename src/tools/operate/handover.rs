@@ -6,7 +6,7 @@ use super::admin_port::AdminPort;
 
 #[derive(Clone, Debug, Args)]
 pub struct HandoverArgs {
-    /// The next leader [default: the most up-to-date follower].
+    /// The next leader [default: the follower with the highest priority, then the nearest].
     #[arg(long, value_name = "ID")]
     to: Option<u64>,
 
@@ -27,7 +27,9 @@ pub fn handover(args: &HandoverArgs) -> Result<(), String> {
 fn ask(args: &HandoverArgs) -> Result<serde_json::Value, String> {
     let target = args.to.map_or("/handover".to_owned(), |to| format!("/handover?to={to}"));
     let mut last = Err(String::new());
-    for answer in args.server.ask_each("POST", &target)? {
+    // Without `--to`, the command only moves leadership away from the servers that it names.
+    let others = args.to.into_iter().flat_map(|_| args.server.ask_others("POST", &target).into_iter().flatten());
+    for answer in args.server.ask_each("POST", &target)?.chain(others) {
         // Only the leader acts. After its answer, another request could move leadership a second time.
         let is_from_follower = match &answer {
             Ok(answer) => answer["moved"] == false && args.to.is_none(),

@@ -28,6 +28,7 @@ struct Row<'a> {
     connections: Option<u64>,
     outstanding: Option<u64>,
     latency_ms: Option<f64>,
+    round_trip_ms: Option<f64>,
     product: Option<&'static str>,
     version: Option<&'a str>,
 }
@@ -51,12 +52,13 @@ impl Row<'_> {
             connections: number("Connections"),
             outstanding: number("Outstanding"),
             latency_ms: server.srvr.field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
+            round_trip_ms: server.id.and_then(|id| round_trip_ms(observed, id)),
             product,
             version,
         }
     }
 
-    fn cells(&self) -> [String; 9] {
+    fn cells(&self) -> [String; 10] {
         fn cell(value: Option<impl ToString>) -> String {
             value.map_or_else(|| "-".to_owned(), |it| sanitize(&it.to_string(), ""))
         }
@@ -71,6 +73,7 @@ impl Row<'_> {
             cell(self.connections),
             cell(self.latency_ms.map(|ms| format!("{ms:.1} ms"))),
             cell(self.product.zip(self.version).map(|(product, version)| format!("{product} {version}"))),
+            cell(self.round_trip_ms.map(|ms| format!("{ms:.1} ms"))),
         ]
     }
 }
@@ -78,6 +81,12 @@ impl Row<'_> {
 fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
     let (goal, zxid) = (roll.leader()?.0, roll.zxid(id)?);
     if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == goal.epoch()).then(|| goal.0 - zxid.0) }
+}
+
+/// As the leader has measured it.
+fn round_trip_ms(observed: &Observed, id: ServerId) -> Option<f64> {
+    let mut pages = observed.servers.iter().filter_map(|it| it.admin.as_ref().ok()?.health.as_ref().ok());
+    pages.find_map(|page| page["round_trips_ms"][id.to_string()].as_f64())
 }
 
 fn rows(observed: &Observed) -> Vec<Row<'_>> {
@@ -151,10 +160,10 @@ fn sentence(Finding { servers, what, .. }: &Finding) -> String {
 }
 
 fn table(observed: &Observed) -> String {
-    let head = ["ID", "ADDRESS", "STATE", "ZXID", "BEHIND", "ZNODES", "CLIENTS", "LATENCY", "VERSION"];
+    let head = ["ID", "ADDRESS", "STATE", "ZXID", "BEHIND", "ZNODES", "CLIENTS", "LATENCY", "VERSION", "ROUND TRIP"];
     let lines = Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows(observed).iter().map(Row::cells)));
     let width = |column: usize| lines.iter().map(|cells| cells[column].width()).max().unwrap_or(0);
-    let line = |cells: &[String; 9]| {
+    let line = |cells: &[String; 10]| {
         let padded =
             cells.iter().enumerate().map(|(at, cell)| cell.clone() + &" ".repeat(width(at) - cell.width() + 2));
         format!("{}\n", padded.collect::<String>().trim_end())

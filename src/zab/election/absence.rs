@@ -36,9 +36,21 @@ impl Election {
     /// rounds behind, and none counts a vote without data.
     #[doc(hidden)]
     pub fn question(&self) -> Bytes {
+        self.suspicion_of(self.me)
+    }
+
+    /// The server that a question names: a leader that its sender suspects, or else the sender.
+    #[doc(hidden)]
+    pub fn suspect_in(notification: &Notification) -> Option<ServerId> {
+        is_question(notification).then_some(notification.leader)
+    }
+
+    /// A question that also says that `leader` is silent.
+    #[doc(hidden)]
+    pub fn suspicion_of(&self, leader: ServerId) -> Bytes {
         Notification {
             state: PeerState::Looking,
-            leader: self.me,
+            leader,
             zxid: Zxid::NONE,
             election_epoch: 0,
             peer_epoch: QUESTION_EPOCH.0,

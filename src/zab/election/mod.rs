@@ -10,19 +10,21 @@
 //!                            +-- a better vote, a later round --------+
 //! ```
 //!
-//! Two things differ from Apache:
+//! Three things differ from Apache:
 //!
 //! - Apache always waits 200 ms for a better vote. Here a server decides at once when no such vote can come: every
 //!   voter has voted in this round, has no data, refuses connections on its election port, or is the leader that was
 //!   just left for its silence. A quorum is still required, so this costs no safety, and a voter that is merely slow
 //!   gets the full wait.
 //! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]).
+//! - A leader need only reach a quorum, and its followers only the leader (`reach.rs`).
 //!
 //! The machine lives as long as the server. Outside LOOKING it answers the servers that are LOOKING, which is how a
 //! late one finds the leader. `reconfig.rs` covers elections during a reconfiguration. ZK: FastLeaderElection.
 
 mod absence;
 mod newcomer;
+mod reach;
 mod reconfig;
 #[cfg(test)]
 mod tests;
@@ -94,6 +96,7 @@ pub struct Election {
     /// Reconfiguration is enabled, so the view may change at run time.
     is_dynamic: bool,
     own: reconfig::OwnState,
+    reach: reach::Reach,
     settings: ElectionSettings,
     /// The text of the view, which is sent with every notification.
     config: String,
@@ -168,6 +171,7 @@ impl Election {
             view,
             is_dynamic: false,
             own: reconfig::OwnState::default(),
+            reach: reach::Reach::default(),
             settings,
             config,
             state: PeerState::Looking,
@@ -232,6 +236,7 @@ impl Election {
     ) {
         (self.newcomer, self.has_resigned) = (newcomer, false);
         self.has_repeated_round = false;
+        self.reach.begin(now);
         // A voter that was unreachable in the last election may be back. The mesh reports again.
         self.unreachable.clear();
         self.resend.interval_ms = self.settings.notification_interval_min_ms;
@@ -309,6 +314,8 @@ impl Election {
     }
 
     fn notification(&self, vote: Vote) -> Bytes {
+        let is_withdrawn = self.reach.has_withdrawn && vote.leader == self.me && self.state == PeerState::Looking;
+        let comment = if is_withdrawn && self.view.is_voter(self.me) { reach::WITHDRAWN_PREFIX } else { "" };
         Notification {
             state: self.state,
             leader: vote.leader,
@@ -318,7 +325,7 @@ impl Election {
             election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(self.config_to_send()),
+            config: Some(format!("{comment}{}", self.config_to_send())),
         }
         .encode()
     }
@@ -347,7 +354,9 @@ impl Election {
             if is_sender_looking {
                 out.push(ElectionEffect::Send { to: from, bytes: self.notification(self.elected) });
                 let vote = Vote::of(&notification);
-                let has_better = vote.election_epoch >= self.round && vote.beats(&self.elected, &self.candidates);
+                let has_better = vote.election_epoch >= self.round
+                    && vote.beats(&self.elected, &self.candidates)
+                    && !reach::is_withdrawn(&notification);
                 // The elected leader has given up. It would wait for our vote while we wait for it to lead.
                 let looks_again =
                     from == self.elected.leader && vote.election_epoch > self.elected.election_epoch.max(self.round);
@@ -370,7 +379,12 @@ impl Election {
         if !self.candidates.is_voter(notification.leader) {
             return;
         }
+        self.note_heard(from, &notification, now);
+        if self.reach.has_withdrawn && notification.zxid != Zxid::NONE {
+            self.review_candidacy(now, out);
+        }
         match notification.state {
+            _ if self.state != PeerState::Looking => {}
             PeerState::Looking => {
                 if let Some(newcomer) = &mut self.newcomer {
                     newcomer.on_vote(from, Vote::of(&notification), &self.view);
@@ -410,12 +424,13 @@ impl Election {
         if vote.election_epoch < self.round {
             return;
         }
+        let stands = !reach::is_withdrawn(notification);
         if vote.election_epoch > self.round {
             self.round = vote.election_epoch;
             self.votes.clear();
-            let better = if vote.beats(&self.initial, &self.candidates) { vote } else { self.initial };
+            let better = if stands && self.prefers(&vote, &self.initial) { vote } else { self.initial };
             self.propose(better, now, out);
-        } else if vote.beats(&self.proposal, &self.candidates) {
+        } else if stands && self.prefers(&vote, &self.proposal) {
             self.propose(vote, now, out);
         } else if self.proposal.beats(&vote, &self.candidates) && self.answered_worse.insert(from, vote) != Some(vote) {
             // The sender may have missed our broadcast because it was not LOOKING yet. Apache lets it wait for the next
@@ -473,6 +488,9 @@ impl Election {
             self.begin_round(now, out);
         } else {
             self.decide(self.proposal, out);
+            if leader == self.me && self.is_slow(now) {
+                self.broadcast(out); // Its voters may not hear each other.
+            }
         }
     }
 
@@ -497,6 +515,7 @@ impl Election {
         }
         self.out_of_election.insert(from, ballot);
         if self.has_quorum_for(&self.out_of_election, &ballot) && self.is_leader_confirmed(&self.out_of_election, &vote)
+            || notification.state == PeerState::Leading && self.takes_word(from, &vote, now)
         {
             self.join(vote, out);
         } else {
@@ -553,6 +572,7 @@ impl Election {
     }
 
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.review_candidacy(now, out);
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return;
         }
@@ -602,6 +622,7 @@ impl Election {
     /// vote from the leader and all followers (ZK: QuorumPeer.updateElectionVote).
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
+        self.reach.has_withdrawn = false;
         self.own.is_ahead_of_elected = false;
     }
 }

@@ -11,8 +11,8 @@ use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, Leader, LeaderEffect};
-use crate::learners::{LearnerFault, LearnerLink, LinkStage};
-use crate::sessions::{Ability, Peers};
+use crate::learners::{LearnerFault, LearnerLink, LinkStage, MasterEffect};
+use crate::sessions::{Ability, Peers, SendQueue};
 
 /// A ringkeeper follower that is silent for longer does not count for the quorum. It sends several times as often.
 const SILENCE_MS_MAX: u64 = 250;
@@ -48,6 +48,15 @@ pub(super) struct QuorumLease {
     relays_touches: bool,
     /// The learner that has asked to lead.
     candidate: Option<ServerId>,
+}
+
+impl QuorumLease {
+    /// `is_so` holds up to some zxid.
+    fn last_expiry_that(&self, is_so: impl Fn(Zxid) -> bool) -> Zxid {
+        let named = self.expiries.range(..self.expiries.partition_point(|(zxid, _)| is_so(*zxid))).next_back();
+        let unnamed = Some(self.unnamed_expiry).filter(|zxid| is_so(*zxid));
+        named.map(|(zxid, _)| *zxid).max(unnamed).unwrap_or(Zxid::ZERO)
+    }
 }
 
 impl Leader {
@@ -153,7 +162,11 @@ impl Leader {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
             self.lease.rounds.truncate(ROUNDS_MAX - 1);
-            self.lease.rounds.push_back((self.learners.round(), now));
+            let round = self.learners.round();
+            self.lease.rounds.push_back((round, now));
+            for (_, link) in self.learners.iter_mut().filter(|(_, link)| link.stage == LinkStage::Live) {
+                link.round_trip.on_ping(round, now);
+            }
             self.renew_lease();
         }
         if self.is_alone() || self.serves_alone() {
@@ -170,14 +183,24 @@ impl Leader {
         }
     }
 
-    /// Answers a learner's request for a lease at once.
+    /// Answers a learner's request for a lease at once, ahead of the data that waits for its link.
     pub(super) fn grant_lease(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.on_lease_request(link, asked);
         let Some(learner) = self.learners.get(link) else { return };
         // The learner's lease counts from its request, and it followed then. So it counts for the quorum.
         let is_enough = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
         let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
-        let is_untold = |zxid: Zxid| zxid > self.last_committed || learner.syncs.is_holding(zxid);
+        let is_queued = |zxid: Zxid| zxid <= self.last_committed && !learner.syncs.is_holding(zxid);
+        let queued = self.lease.last_expiry_that(is_queued);
+        let (bytes_max, awake, timing) =
+            (self.learners.backlog_bytes_max(), self.learners.now(), self.learners.timing());
+        let Some(learner) = self.learners.get_mut(link) else { return };
+        learner.traffic.sent += 1;
+        let queue = learner.send_queue.get_or_insert_with(|| SendQueue::new(bytes_max));
+        let (told, lag_ms) = (queue.sent_through(queued), queue.lag_ms(awake));
+        let is_stale = lag_ms > timing.sync_ms && mark("a learner that is far behind gets no lease");
+        let age_ms = if is_stale { age_ms.max(lag_ms) } else { age_ms };
+        let is_untold = |zxid: Zxid| zxid > told;
         let is_behind_expiry = is_untold(self.lease.last_expiry);
         let can_name =
             is_behind_expiry && !is_untold(self.lease.unnamed_expiry) && mark("a lease names the expiring sessions");
@@ -198,7 +221,7 @@ impl Leader {
             ..Terms::default()
         };
         let expiring = self.lease.expiries.range(first..).map(|(_, session)| *session);
-        self.learners.send(link, &terms.answer_naming(expiring), out);
+        out.push(MasterEffect::Send { link, bytes: terms.answer_naming(expiring).to_bytes() }.into());
     }
 
     /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed,

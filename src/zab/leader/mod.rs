@@ -378,6 +378,7 @@ impl Leader {
             self.start_ping_round(now, out);
         }
         if self.is_established() {
+            self.note_lagging_learners();
             self.check_quorum(now, out);
         }
     }

@@ -52,8 +52,9 @@ impl Leader {
                 if learner.has_backlog() {
                     return Err(LearnerFault::EarlyNewLeaderAck);
                 }
-                learner.stage = LinkStage::Acked;
-                self.on_new_leader_ack(now, out);
+                if self.learners.on_new_leader_ack(link, out) {
+                    self.on_new_leader_ack(now, out);
+                }
                 return Ok(());
             }
             // The ACK of a proposal (some versions of ZooKeeper send it before that of NEWLEADER), or of UPTODATE.
@@ -72,6 +73,7 @@ impl Leader {
             // not every learner answers them.
             PacketKind::Ping if packet.zxid >= epoch_zxid && learner.stage == LinkStage::Live => {
                 learner.rounds_answered += 1;
+                learner.round_trip.on_pong(learner.rounds_answered, now);
                 self.renew_lease();
             }
             // Only a ringkeeper learner asks for a lease itself. An Apache observer master passes on its observers'

@@ -61,6 +61,7 @@ impl Leader {
         self.release_acked_learners(out);
         self.learners.start_streams(zxid, out);
         self.answer_syncs(out);
+        self.learners.flush(out);
         self.learners.ping(self.last_proposed, out);
         self.activation_round = Some(self.learners.round());
         self.commit(out);

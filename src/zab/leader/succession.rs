@@ -3,12 +3,17 @@
 use ringkeeper_wire::base::{ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::codec::succession::{HOMES, Home, PREPARE};
+use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
+use crate::learners::LearnerLink;
+
+/// A follower is near within twice the shortest round trip, and this much for noise.
+const NEAR_US: u64 = 10_000;
 
 impl Leader {
-    /// The follower to lead next: `wanted`, or else the one that has acknowledged most. Errors: why leadership cannot
-    /// move now.
+    /// The follower to lead next: `wanted`, or else the best by priority, nearness, log and id. Errors: why leadership
+    /// cannot move now.
     pub fn successor(&self, wanted: Option<ServerId>) -> Result<ServerId, String> {
         let view = &self.views.active;
         if self.views.next.is_some() {
@@ -21,10 +26,33 @@ impl Leader {
             );
         }
         let able = ours().filter(|link| view.weight(link.server) > 0 && wanted.is_none_or(|id| id == link.server));
-        able.max_by_key(|link| (link.acked, link.last_seen)).map(|link| link.server).ok_or_else(|| match wanted {
-            Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
-            None => "no other voter follows this leader".to_owned(),
-        })
+        let round_trip = |link: &LearnerLink| link.round_trip.micros.unwrap_or(u64::MAX);
+        let near = ours().map(round_trip).min().unwrap_or(0).saturating_mul(2).saturating_add(NEAR_US);
+        let is_near = |link| round_trip(link) <= near && mark("a near successor is preferred");
+        able.max_by_key(|link| (link.reports.priority(), is_near(*link), link.acked, link.server))
+            .map(|link| link.server)
+            .ok_or_else(|| match wanted {
+                Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
+                None => "no other voter follows this leader".to_owned(),
+            })
+    }
+
+    /// The best successor, if its priority is above `own`, and it and a quorum have been in step for `calm_ms`.
+    #[doc(hidden)]
+    pub fn preferred_successor(&self, own: u8, calm_ms: u64) -> Option<ServerId> {
+        let is_calm = |link: &LearnerLink| self.learners.now().millis_since(link.lagged_at) >= calm_ms;
+        let is_preferred = |link: &&LearnerLink| link.reports.priority() > own && is_calm(link);
+        let best = self.followers().filter(is_preferred).find(|link| self.successor(None) == Ok(link.server))?;
+        // A hand-over would end a synchronization, and disconnect the clients of Apache's members.
+        (self.has_quorum_with(is_calm) && !self.is_synchronizing() && !self.learners.are_mixed()).then_some(best.server)
+    }
+
+    pub(super) fn note_lagging_learners(&mut self) {
+        let lagging = self.learners.iter().filter(|(_, link)| !self.learners.is_in_step(link)).map(|(id, _)| id);
+        let now = self.learners.now();
+        for id in Vec::from_iter(lagging) {
+            self.learners.get_mut(id).into_iter().for_each(|link| link.lagged_at = now);
+        }
     }
 
     /// Asks the successor whether it can lead next. [`LeaderEffect::Prepared`] follows, unless the successor is

@@ -259,6 +259,11 @@ impl Learner {
     }
 
     #[doc(hidden)]
+    pub fn is_transferring(&self) -> bool {
+        (LearnerStage::Truncating..=LearnerStage::Settling).contains(&self.stage)
+    }
+
+    #[doc(hidden)]
     pub fn awaits_up_to_date(&self) -> bool {
         self.stage == LearnerStage::Ready
     }
@@ -676,14 +681,22 @@ impl Learner {
         self.timeout.silent_ms(now)
     }
 
+    fn leader_kind(&self) -> LeaderKind {
+        if self.leader_ability() == Ability::PlainZab { LeaderKind::Foreign } else { LeaderKind::Ringkeeper }
+    }
+
+    /// Whether this learner would leave its leader now, had its timeout been set to `least_ms`.
+    #[doc(hidden)]
+    pub fn is_overdue(&mut self, least_ms: u64, now: Instant) -> bool {
+        self.timeout.silent_ms(now) > self.timeout.limit_from(least_ms, self.leader_kind())
+    }
+
     /// Leaves a leader that has been silent for too long.
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<LearnerEffect>) {
         let silent_ms = self.timeout.silent_ms(now);
         if self.stage == LearnerStage::Over {
         } else if self.stage == LearnerStage::Live {
-            let kind =
-                if self.leader_ability() == Ability::PlainZab { LeaderKind::Foreign } else { LeaderKind::Ringkeeper };
-            let limit_ms = self.timeout.limit_ms(kind);
+            let limit_ms = self.timeout.limit_ms(self.leader_kind());
             if silent_ms > limit_ms {
                 self.leave(LeaderFault::Silent { silent_ms, limit_ms }, out);
             }

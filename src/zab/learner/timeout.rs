@@ -1,6 +1,6 @@
-//! How long a leader may be silent before a learner leaves it.
+//! How long a leader may be silent before a learner suspects it.
 //!
-//! A ringkeeper leader pings often and serves its clients on a lease, so it is left after a third of a second. A leader
+//! A ringkeeper leader pings often and serves its clients on a lease, so it gets a third of a second. A leader
 //! without leases serves until `syncLimit`, and is waited for as long.
 //!
 //! The limit adapts: on machines so busy that the leader stalls now and then, it grows with the stalls. Only time in
@@ -95,11 +95,15 @@ impl LeaderTimeout {
     }
 
     pub fn limit_ms(&self, leader: LeaderKind) -> u64 {
+        self.limit_from(self.least_ms, leader)
+    }
+
+    pub fn limit_from(&self, least_ms: u64, leader: LeaderKind) -> u64 {
         if let LeaderKind::Foreign = leader {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
-            return LIMIT_MAX_MS.max(self.least_ms).min(self.sync_ms);
+            return LIMIT_MAX_MS.max(least_ms).min(self.sync_ms);
         }
         let mut gaps: Vec<u64> = self.gaps_us.iter().copied().collect();
         gaps.sort_unstable();
@@ -107,7 +111,7 @@ impl LeaderTimeout {
         (MEDIAN_GAP_FACTOR * median_ms)
             .max(WORST_GAP_FACTOR * self.worst_us / 1000)
             .min(LIMIT_MAX_MS)
-            .max(self.least_ms)
+            .max(least_ms)
             .min(self.sync_ms)
     }
 }

@@ -7,13 +7,18 @@
 //! A snapshot is taken from memory, which runs ahead of the commits: it starts to leave only when all that it contains
 //! is committed. A stretch starts to leave only when it is proven to be complete on disk; until then a snapshot can
 //! still replace it.
+//!
+//! If too much queues behind NEWLEADER, that part is dropped, and the synchronization is *cut short*: the learner
+//! stores what it has, connects again, and gets the rest from the journal. Each pass is shorter than the last one if the
+//! link is faster than the writes.
 
 use std::fmt;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, Zxid};
+use ringkeeper_wire::codec::peer::PacketKind;
 
-use super::link::LinkStage;
+use super::link::{LinkStage, effects_of};
 use super::{Learners, MasterEffect};
 
 /// How many chunks of a snapshot are encoded at a time: enough to keep a link busy for a turn, and few enough for a
@@ -29,6 +34,9 @@ pub(super) struct Backlog {
     /// The packets that wait behind the source, in order.
     packets: Vec<Bytes>,
     cost: usize,
+    /// The count and the cost of the packets up to NEWLEADER. They come from bounded logs in memory.
+    own_part: Option<(usize, usize)>,
+    /// For the packets behind NEWLEADER.
     cost_max: usize,
 }
 
@@ -51,7 +59,7 @@ impl fmt::Debug for Backlog {
 
 impl Backlog {
     fn new(source: SyncSource, cost_max: usize) -> Backlog {
-        Backlog { source, packets: Vec::new(), cost: 0, cost_max }
+        Backlog { source, packets: Vec::new(), cost: 0, own_part: None, cost_max }
     }
 
     /// How many packets wait, and their bytes.
@@ -59,11 +67,19 @@ impl Backlog {
         (self.packets.len(), self.cost - PACKET_COST * self.packets.len())
     }
 
-    /// Adds a packet at the end. Returns whether there is room for it.
+    /// Adds a packet at the end. False if there is no room: then all packets behind NEWLEADER are dropped.
     pub fn push(&mut self, bytes: Bytes) -> bool {
         self.cost += bytes.len() + PACKET_COST;
+        if bytes.starts_with(&PacketKind::NewLeader.code().to_be_bytes()) {
+            self.own_part = Some((self.packets.len() + 1, self.cost));
+        }
         self.packets.push(bytes);
-        self.cost <= self.cost_max
+        let Some((count, cost)) = self.own_part.filter(|(_, cost)| self.cost - cost > self.cost_max) else {
+            return true;
+        };
+        self.packets.truncate(count);
+        self.cost = cost;
+        false
     }
 }
 
@@ -95,6 +111,40 @@ impl Learners {
         let Some(learner) = self.links.get_mut(&link) else { return };
         assert!(learner.backlog.is_none(), "a learner is synchronized once");
         learner.backlog = Some(Backlog::new(source, self.limits.backlog_bytes_max));
+        learner.is_catching_up = true;
+    }
+
+    /// Whether this learner has stored a synchronization on its last link, and has not caught up behind it. Another
+    /// snapshot would leave it as far behind again.
+    #[doc(hidden)]
+    pub fn resumes(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|learner| self.resuming.contains_key(&learner.server))
+    }
+
+    /// Whether a learner may soon go on from the journal.
+    #[doc(hidden)]
+    pub fn need_journal(&self) -> bool {
+        !self.resuming.is_empty() || self.links.values().any(|it| it.is_catching_up && !it.is_unlisted)
+    }
+
+    /// The learner has acknowledged NEWLEADER. Returns whether its link goes on.
+    pub(crate) fn on_new_leader_ack<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) -> bool {
+        let Some(learner) = self.links.get_mut(&link) else { return false };
+        learner.stage = LinkStage::Acked;
+        if learner.is_cut_short {
+            tracing::info!(server = %learner.server, "much was written during a synchronization: the learner connects again for the rest");
+            self.remove(link);
+            out.push(MasterEffect::Close { link }.into());
+        }
+        self.has(link)
+    }
+
+    /// The next ping, or the end of the links, overtakes nothing.
+    #[doc(hidden)]
+    pub fn flush<E: From<MasterEffect>>(&mut self, out: &mut Vec<E>) {
+        for (link, learner) in &mut self.links {
+            learner.send_queue.iter_mut().for_each(|queue| queue.flush(effects_of(*link, out)));
+        }
     }
 
     /// The stretch can be sent as a whole.
@@ -115,7 +165,7 @@ impl Learners {
     pub fn on_stretch_refused(&mut self, link: LinkId, now: Instant) {
         let now = self.clock.advance(now);
         if let Some(learner) = self.links.get_mut(&link) {
-            learner.backlog = None;
+            (learner.backlog, learner.is_cut_short) = (None, false);
             learner.stage = LinkStage::Promised;
             learner.last_seen = now;
         }
@@ -159,9 +209,10 @@ impl Learners {
     /// The operating system has taken everything that was queued for this learner.
     pub fn on_drained<E: From<MasterEffect>>(&mut self, link: LinkId, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
-        if let Some(learner) = self.links.get_mut(&link)
-            && learner.backlog.is_some()
-        {
+        let Some(learner) = self.links.get_mut(&link) else { return };
+        if let Some(queue) = &mut learner.send_queue {
+            queue.on_drained(effects_of(link, out));
+        } else if learner.backlog.is_some() {
             learner.last_seen = now;
             self.send_next_chunks(link, out);
         }
@@ -309,10 +360,15 @@ mod tests {
         let mut leader = leader(&mut out);
         feed(&mut leader, Zxid::ZERO, &mut out);
         leader.learners_mut().links.get_mut(&OBSERVER).unwrap().backlog.as_mut().unwrap().cost_max = 1000;
-        leader.learners_mut().feed(OBSERVER, Bytes::from(vec![0; 800]), &mut out);
-        assert!(leader.learners().has(OBSERVER));
-        leader.learners_mut().feed(OBSERVER, Bytes::from(vec![0; 100]), &mut out);
-        assert!(!leader.learners().has(OBSERVER));
+        leader.follow(OBSERVER, Zxid::ZERO, Zxid::ZERO, "version=0", &mut out);
+        for (bytes, waiting) in [(800, 2), (100, 1)] {
+            leader.learners_mut().feed(OBSERVER, Bytes::from(vec![0; bytes]), &mut out);
+            assert_eq!(leader.learners().links[&OBSERVER].backlog.as_ref().unwrap().size().0, waiting);
+        }
+        (0..3).for_each(|_| leader.learners_mut().on_drained(OBSERVER, Instant(0), &mut out));
+        assert_eq!(kinds(&[sent(&mut out).pop().unwrap()]), [PacketKind::NewLeader.code()]);
+        leader.on_bytes(OBSERVER, &Packet::bare(PacketKind::Ack, Zxid(1 << 32)).to_bytes(), Instant(0), &mut out);
+        assert!(sent(&mut out).is_empty() && !leader.learners().has(OBSERVER), "it must not serve with a gap");
     }
 
     fn kinds(bytes: &[Vec<u8>]) -> Vec<i32> {

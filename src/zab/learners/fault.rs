@@ -81,7 +81,7 @@ impl fmt::Display for LearnerFault {
             Self::TooManyUnidentified => "too many connect and do not say who they are",
             Self::TooManyUnlisted => "too many learners that are not in the list of servers",
             Self::TooManySynchronizing => "too many learners are being synchronized",
-            Self::BacklogFull => "more was written than may wait behind its synchronization",
+            Self::BacklogFull => "more was written than may wait for its link",
             Self::SyncQueueFull => "more waits behind its clients' syncs than may",
         })
     }

@@ -6,13 +6,16 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::codec::peer_stream::PacketStream;
+use ringkeeper_wire::marks::mark;
 
 use super::backlog::Backlog;
 use super::claims::Claim;
 use super::liveness::Reports;
+use super::round_trip::RoundTrip;
 use super::sync_queue::SyncQueue;
 use super::writers::WriterNotes;
 use super::{LearnerFault, MasterEffect, SyncKind};
+use crate::sessions::{SendQueue, ToDriver};
 
 /// How far a learner is.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -107,6 +110,15 @@ pub(crate) struct LearnerLink {
     pub last_zxid: Zxid,
     /// A synchronization that is not sent yet, and the packets that wait behind it.
     pub(super) backlog: Option<Backlog>,
+    /// Its backlog has overflowed, so it gets nothing behind NEWLEADER, and connects again.
+    pub is_cut_short: bool,
+    /// It has had a backlog, and has not read all of it yet.
+    pub(super) is_catching_up: bool,
+    /// From its first lease on.
+    pub send_queue: Option<SendQueue>,
+    pub round_trip: RoundTrip,
+    /// When it was last seen out of step.
+    pub lagged_at: Instant,
     /// The kind of its synchronization, once that is decided.
     pub(super) sync: Option<SyncKind>,
     /// Its synchronization contains the commits up to this one. The broadcast sends it only later ones.
@@ -122,7 +134,7 @@ pub(crate) struct LearnerLink {
     pub awaited_ack: Option<(Zxid, Instant)>,
     pub reports: Reports,
     pub(super) input: PacketStream,
-    pub(super) traffic: Traffic,
+    pub traffic: Traffic,
     pub(super) writer_notes: WriterNotes,
 }
 
@@ -148,6 +160,11 @@ impl LearnerLink {
             sync_not_before: None,
             last_zxid: Zxid::ZERO,
             backlog: None,
+            is_cut_short: false,
+            is_catching_up: false,
+            send_queue: None,
+            round_trip: RoundTrip::default(),
+            lagged_at: now,
             sync: None,
             synced_through: Zxid::ZERO,
             acked: Zxid::ZERO,
@@ -164,7 +181,7 @@ impl LearnerLink {
 
     /// Whether the learner gets the broadcast, which it does once its synchronization is queued.
     pub(super) fn is_fed(&self) -> bool {
-        self.stage >= LinkStage::Syncing
+        self.stage >= LinkStage::Syncing && !self.is_cut_short
     }
 
     pub(super) fn is_syncing(&self, kind: SyncKind) -> bool {
@@ -191,13 +208,24 @@ impl LearnerLink {
     /// Queues `bytes` behind everything queued so far. Returns whether there is room for them.
     pub(super) fn queue<E: From<MasterEffect>>(&mut self, link: LinkId, bytes: Bytes, out: &mut Vec<E>) -> bool {
         self.traffic.sent += 1;
-        match &mut self.backlog {
-            Some(backlog) => backlog.push(bytes),
-            None => {
+        match (&mut self.send_queue, &mut self.backlog) {
+            (Some(queue), _) => queue.push(bytes, self.last_bytes_at, effects_of(link, out)),
+            (None, Some(backlog)) => {
+                self.is_cut_short |= !backlog.push(bytes);
+                !self.is_cut_short || mark("a synchronization is cut short")
+            }
+            (None, None) => {
                 out.push(MasterEffect::Send { link, bytes }.into());
                 true
             }
         }
+    }
+}
+
+pub(super) fn effects_of<E: From<MasterEffect>>(link: LinkId, out: &mut Vec<E>) -> impl FnMut(ToDriver) {
+    move |order| match order {
+        ToDriver::Send(bytes) => out.push(MasterEffect::Send { link, bytes }.into()),
+        ToDriver::TellDrained => out.push(MasterEffect::TellDrained { link }.into()),
     }
 }
 

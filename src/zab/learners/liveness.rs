@@ -37,6 +37,10 @@ impl Reports {
         self.terms.map_or(without_terms, Ability::of_learner)
     }
 
+    pub fn priority(&self) -> u8 {
+        self.terms.map_or(0, |terms| terms.priority)
+    }
+
     pub fn awaits_moves(&self) -> bool {
         self.terms.is_some_and(|terms| terms.awaits_moves)
     }
@@ -91,6 +95,7 @@ impl Learners {
         let Some(learner) = self.links.get_mut(&link).filter(|learner| learner.stage == LinkStage::Live) else {
             return;
         };
+        learner.is_catching_up = false;
         // A PING without a zxid answers nothing.
         if learner.reports.terms.is_none() && zxid != Zxid::NONE {
             (learner.reports.through, learner.reports.has_answered) = (self.clock.now(), true);

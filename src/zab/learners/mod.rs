@@ -12,6 +12,7 @@ mod fault;
 mod identity;
 mod link;
 mod liveness;
+mod round_trip;
 mod sync_queue;
 #[cfg(test)]
 mod tests;
@@ -139,6 +140,8 @@ pub struct Learners {
     clock: AwakeClock,
     /// When each recent synchronization began, by server, address, and whether the learner asked for a snapshot.
     recent_syncs: BTreeMap<(ServerId, IpAddr, bool), Instant>,
+    /// See [`Learners::resumes`]; with the end of the last link.
+    resuming: BTreeMap<ServerId, Instant>,
     ended: Vec<liveness::EndedLink>,
     /// Limits log lines about links that end.
     log_throttle: Throttle,
@@ -157,10 +160,15 @@ impl Learners {
             round: 0,
             clock: AwakeClock::new(READ_INTERVAL_MS_MAX, now),
             recent_syncs: BTreeMap::new(),
+            resuming: BTreeMap::new(),
             ended: Vec::new(),
             log_throttle: Throttle::new(20, 10_000),
             identity: None,
         }
+    }
+
+    pub(super) fn backlog_bytes_max(&self) -> usize {
+        self.limits.backlog_bytes_max
     }
 
     pub(super) fn timing(&self) -> Timing {
@@ -219,7 +227,12 @@ impl Learners {
     }
 
     fn remove(&mut self, link: LinkId) -> Option<LearnerLink> {
-        self.links.remove(&link).inspect(|learner| self.note_ended(link, learner))
+        let learner = self.links.remove(&link)?;
+        self.note_ended(link, &learner);
+        if learner.is_catching_up && learner.stage >= LinkStage::Acked && !learner.is_unlisted {
+            self.resuming.insert(learner.server, self.now());
+        }
+        Some(learner)
     }
 
     /// The connection ended on the learner's side.
@@ -456,6 +469,7 @@ impl Learners {
     /// understands. `successor` leads the new epoch, if that is another server.
     pub fn announce<E: From<MasterEffect>>(&mut self, epoch: i64, successor: Option<ServerId>, out: &mut Vec<E>) {
         let data = successor.map(|id| Bytes::copy_from_slice(&id.0.to_be_bytes()));
+        self.flush(out);
         self.ping_with(&Packet { data, ..Packet::bare(PacketKind::Ping, Zxid::begin_of(epoch)) }, out);
     }
 
@@ -463,6 +477,7 @@ impl Learners {
     pub(super) fn drop_silent<E: From<MasterEffect>>(&mut self, now: Instant, out: &mut Vec<E>) {
         let now = self.clock.advance(now);
         let timing = self.limits.timing;
+        self.resuming.retain(|_, since| now.millis_since(*since) <= timing.init_ms);
         let is_silent = |learner: &LearnerLink| match learner.stage {
             LinkStage::Unidentified if learner.claim.is_some() => {
                 now.millis_since(learner.connected_at) > 2 * timing.sync_ms
@@ -493,6 +508,12 @@ impl Learners {
 
     pub fn reset_traffic(&mut self) {
         self.iter_mut().for_each(|(_, learner)| learner.traffic = Traffic::default());
+    }
+
+    /// The round trip of each link that has been measured, in microseconds.
+    #[doc(hidden)]
+    pub fn round_trips(&self) -> impl Iterator<Item = (ServerId, u64)> {
+        self.links.values().filter(|it| !it.is_unlisted).filter_map(|it| Some((it.server, it.round_trip.micros?)))
     }
 
     /// The learners, for the operator.

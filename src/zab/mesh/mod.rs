@@ -33,6 +33,7 @@ use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
 use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
 use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
+use ringkeeper_wire::marks::mark;
 
 use self::peer::{ElectionLink, Peer};
 use self::silence::Silence;
@@ -115,6 +116,9 @@ const DIAL_BACK_MS: u64 = 1_000;
 /// How long a larger peer that has closed may take to come back by itself. Also the age up to which a link survives a
 /// dial from the other side, because the two dials may have crossed.
 const CROSSING_MS: u64 = 250;
+
+/// How many dials to one peer are under way at most.
+const DIALS_MAX: usize = 6;
 
 const REDIAL_MIN_MS: u64 = 50;
 const REDIAL_MAX_MS: u64 = 1_000;
@@ -237,15 +241,17 @@ impl Mesh {
 
     /// A dial has succeeded.
     pub fn on_connected(&mut self, link: LinkId, now: Instant, out: &mut Vec<MeshEffect>) {
-        let Some(ElectionLink::Dialling { to }) = self.links.get(&link) else { return };
-        let to = *to;
+        let Some(&ElectionLink::Dialling { to, since }) = self.links.get(&link) else { return };
+        for slower in Vec::from_iter(self.dials_to(to).filter(|other| *other != link)) {
+            self.close(slower, out);
+        }
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        peer.dialling = None;
-        peer.forget_failures();
+        peer.on_dialled(now.millis_since(since));
+        let dial_back_until = Some(now.plus_ms(DIAL_BACK_MS + peer.distance_ms()));
         if peer.link.is_none() {
             peer.silence.on_connected();
         }
-        let coming_back_until = peer.lost_at.map(|at| at.plus_ms(CROSSING_MS)).filter(|until| now < *until);
+        let coming_back_until = peer.lost_at.map(|at| at.plus_ms(peer.crossing_ms())).filter(|until| now < *until);
         if peer.link.is_some() {
             self.close(link, out);
         } else if let Some(until) = coming_back_until.filter(|_| to > self.me) {
@@ -259,12 +265,23 @@ impl Mesh {
                 let with_card = self.peers[&to].last_message.clone().filter(|last_message| card::is_on(last_message));
                 out.extend(with_card.map(|bytes| MeshEffect::Send { link, bytes }));
                 self.close(link, out);
-                self.peers.get_mut(&to).expect("just found").dial_back_until = Some(now.plus_ms(DIAL_BACK_MS));
+                self.peers.get_mut(&to).expect("just found").dial_back_until = dial_back_until;
             } else {
                 self.adopt(to, link, now, out);
             }
         }
         self.report_unreachable(out);
+    }
+
+    fn dials_to(&self, peer: ServerId) -> impl Iterator<Item = LinkId> {
+        let is_to_peer = move |state: &ElectionLink| matches!(state, ElectionLink::Dialling { to, .. } if *to == peer);
+        self.links.iter().filter(move |(_, state)| is_to_peer(state)).map(|(link, _)| *link)
+    }
+
+    /// What a timer adds for the farthest voter.
+    #[doc(hidden)]
+    pub fn distance_ms(&self) -> u64 {
+        self.view.voters().filter_map(|id| self.peers.get(&id)).map(Peer::distance_ms).max().unwrap_or(0)
     }
 
     fn preamble(&self) -> Preamble {
@@ -326,7 +343,7 @@ impl Mesh {
     fn take_notifications(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let Some(ElectionLink::Identified { peer, bytes }) = self.links.get_mut(&link) else { return };
         let from = *peer;
-        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.silence.on_received(now));
+        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.on_received(now));
         let (mut at, mut bad) = (0, None);
         let fault = loop {
             match vote::cut(&bytes[at..]) {
@@ -450,16 +467,19 @@ impl Mesh {
     pub fn on_closed(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let (id, connected) = match self.links.remove(&link) {
             Some(ElectionLink::Identified { peer, .. }) => (peer, true),
-            Some(ElectionLink::Dialling { to }) => (to, false),
+            Some(ElectionLink::Dialling { to, .. }) => (to, false),
             Some(ElectionLink::Unidentified { .. }) | None => return,
         };
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if connected {
             peer.link = None;
             peer.lost_at = Some(now);
+            // A proxy accepts the call for a server that is down, and then closes.
+            if id < self.me && !peer.has_spoken && peer.foreign.is_none() {
+                peer.redial_at = Some(now.plus_ms(peer.back_off(REDIAL_MIN_MS, REDIAL_MAX_MS)));
+            }
             self.maybe_dial(id, now, ids, out);
-        } else {
-            peer.dialling = None;
+        } else if peer.dialling.take_if(|(newest, _)| *newest == link).is_some() {
             peer.refused = true;
             peer.redial_at = Some(now.plus_ms(peer.back_off(REDIAL_MIN_MS, REDIAL_MAX_MS)));
             // Outside an election an old message is of no use later.
@@ -490,10 +510,13 @@ impl Mesh {
             (_, None) => return,
         };
         let link = ids.next();
-        let abandoned = peer.dialling.replace((link, now));
+        peer.dialling = Some((link, now));
         peer.redial_at = None;
-        abandoned.into_iter().for_each(|(abandoned, _)| self.close(abandoned, out));
-        self.links.insert(link, ElectionLink::Dialling { to });
+        // An earlier dial may be far in its handshake, and goes on beside this one.
+        let earlier = Vec::from_iter(self.dials_to(to));
+        let kept = if earlier.is_empty() || mark("a slow dial goes on") { DIALS_MAX - 1 } else { 0 };
+        earlier.into_iter().rev().skip(kept).for_each(|oldest| self.close(oldest, out));
+        self.links.insert(link, ElectionLink::Dialling { to, since: now });
         out.push(MeshEffect::Dial { link, to: addresses, timeout_ms: self.settings.connect_timeout_ms });
     }
 

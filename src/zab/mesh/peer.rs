@@ -9,12 +9,14 @@ use super::CROSSING_MS;
 use super::foreign::Foreign;
 use super::silence::Silence;
 
+const SYN_RETRY_MS: u64 = 1_000;
+
 #[derive(Debug)]
 pub(super) enum ElectionLink {
     /// Accepted; the preamble is not complete.
     Unidentified { until: Instant, from: IpAddr, bytes: Vec<u8> },
     /// Not connected yet.
-    Dialling { to: ServerId },
+    Dialling { to: ServerId, since: Instant },
     /// The connection to a peer, with the bytes of a message that is not complete.
     Identified { peer: ServerId, bytes: Vec<u8> },
 }
@@ -25,7 +27,7 @@ pub(super) struct Peer {
     linked_at: Instant,
     /// When the peer last closed its link.
     pub lost_at: Option<Instant>,
-    /// A dial that is not connected yet, and since when.
+    /// The newest dial that is not connected yet, and since when.
     pub dialling: Option<(LinkId, Instant)>,
     /// A peer with a larger id has been asked to dial back. It is not asked again before this.
     pub dial_back_until: Option<Instant>,
@@ -39,6 +41,10 @@ pub(super) struct Peer {
     pub refused: bool,
     pub redial_at: Option<Instant>,
     backoff_ms: u64,
+    /// It has sent something on its present link.
+    pub has_spoken: bool,
+    /// The quickest dial so far: one round trip, and those of TLS.
+    dial_ms: Option<u64>,
     pub is_unstamped: bool,
     pub silence: Silence,
     pub foreign: Option<Foreign>,
@@ -50,6 +56,31 @@ impl Peer {
         self.refused = false;
         self.redial_at = None;
         self.backoff_ms = 0;
+    }
+
+    /// The backoff stays until the peer has spoken.
+    pub fn on_dialled(&mut self, took_ms: u64) {
+        (self.dialling, self.refused, self.redial_at) = (None, false, None);
+        // A longer dial has lost a packet, or has met a paused peer.
+        if took_ms < SYN_RETRY_MS {
+            self.dial_ms = Some(self.dial_ms.map_or(took_ms, |ms| ms.min(took_ms)));
+        }
+    }
+
+    pub fn on_received(&mut self, now: Instant) {
+        self.silence.on_received(now);
+        if !std::mem::replace(&mut self.has_spoken, true) && self.foreign.is_none() {
+            self.backoff_ms = 0;
+        }
+    }
+
+    /// What a timer adds for this peer: a dial in each direction.
+    pub fn distance_ms(&self) -> u64 {
+        2 * self.dial_ms.unwrap_or(0)
+    }
+
+    pub fn crossing_ms(&self) -> u64 {
+        CROSSING_MS + self.distance_ms()
     }
 
     /// Drops the last message, which is out of date.
@@ -68,6 +99,7 @@ impl Peer {
     pub fn adopt(&mut self, link: LinkId, now: Instant) -> Option<LinkId> {
         self.silence.on_connected();
         self.linked_at = now;
+        self.has_spoken = false;
         self.lost_at = None;
         self.dial_back_until = None;
         self.dial_back = None;
@@ -77,12 +109,12 @@ impl Peer {
 
     /// Whether the link is so young that a dial from the peer may have crossed ours.
     pub fn has_young_link(&self, now: Instant) -> bool {
-        self.link.is_some() && now < self.linked_at.plus_ms(CROSSING_MS)
+        self.link.is_some() && now < self.linked_at.plus_ms(self.crossing_ms())
     }
 
     pub fn may_be_dialled(&self, now: Instant) -> bool {
         let dialling = match self.dialling {
-            // A dial that hangs is abandoned when the peer asks to be dialled back.
+            // A dial that hangs gets another beside it when the peer asks to be dialled back.
             Some((_, since)) => self.dial_back.is_none() || now < since.plus_ms(CROSSING_MS),
             None => false,
         };

@@ -17,7 +17,7 @@ const ASK_AGAIN_MS: u64 = 1_000;
 const ANSWER_MS_MIN: u64 = 500;
 const ANSWER_MS_MAX: u64 = 2_000;
 
-/// So many dials in one election are given up after so long. The kernel would try again only after one and three seconds.
+/// So many dials in one election are repeated after so long. The kernel would try again only after one and three seconds.
 const QUICK_DIALS: u32 = 12;
 const QUICK_DIAL_MS: u64 = 400;
 
@@ -30,7 +30,7 @@ pub(super) struct Silence {
     since: Option<Instant>,
     asked_at: Option<Instant>,
     redials: u32,
-    abandoned_dials: u32,
+    quick_dials: u32,
     /// The driver's reason for the last failed dial.
     failure: Option<String>,
 }
@@ -58,8 +58,10 @@ impl Mesh {
     ) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
-            let (Some(link), silence) = (peer.link, &mut peer.silence) else { continue };
-            let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX);
+            let (Some(link), distance_ms, silence) = (peer.link, peer.distance_ms(), &mut peer.silence) else {
+                continue;
+            };
+            let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX) + distance_ms;
             let silent_ms = if silence.last_seen.is_some() { ASK_AGAIN_MS } else { ASK_AFTER_MS };
             match silence.asked_at {
                 None if now.millis_since(*silence.since.get_or_insert(now)) >= silent_ms => {
@@ -78,23 +80,20 @@ impl Mesh {
         }
     }
 
-    /// Replaces dials that hang, so that a network which has healed is found soon.
+    /// Dials again beside each dial that hangs, so that a network which has healed is found soon.
     #[doc(hidden)]
     pub fn redial_hanging(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
+        let hangs = |(_, since): &mut (LinkId, Instant)| {
+            now.millis_since(*since) >= QUICK_DIAL_MS && mark("a hanging dial is replaced")
+        };
         let mut hanging = Vec::new();
-        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.silence.abandoned_dials < QUICK_DIALS) {
-            if let Some((link, _)) = peer
-                .dialling
-                .take_if(|(_, since)| now.millis_since(*since) >= QUICK_DIAL_MS && mark("a hanging dial is replaced"))
-            {
-                peer.silence.abandoned_dials += 1;
-                hanging.push((*id, link));
+        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.silence.quick_dials < QUICK_DIALS) {
+            if peer.dialling.take_if(hangs).is_some() {
+                peer.silence.quick_dials += 1;
+                hanging.push(*id);
             }
         }
-        for (id, link) in hanging {
-            self.close(link, out);
-            self.maybe_dial(id, now, ids, out);
-        }
+        hanging.into_iter().for_each(|id| self.maybe_dial(id, now, ids, out));
     }
 
     /// Whether the process of server `id` seems to have ended: it has no connection, and the last dial has failed.
@@ -127,7 +126,7 @@ impl Mesh {
 
     #[doc(hidden)]
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
-        if let Some(ElectionLink::Dialling { to }) = self.links.get(&link)
+        if let Some(ElectionLink::Dialling { to, .. }) = self.links.get(&link)
             && let Some(peer) = self.peers.get_mut(to)
         {
             peer.silence.failure = Some(why.to_owned());

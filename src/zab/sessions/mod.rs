@@ -5,9 +5,11 @@ mod hold;
 #[cfg(test)]
 mod models;
 mod peers;
+mod send_queue;
 mod touch_record;
 
 pub use expiry::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
 pub use hold::Hold;
 pub use peers::{Ability, Peers};
+pub use send_queue::{SendQueue, ToDriver};
 pub use touch_record::{Ensemble, TouchRecord};

@@ -118,6 +118,10 @@ impl TouchRecord {
         }
     }
 
+    pub fn longest_timeout_ms(&self, session: SessionId) -> Option<i32> {
+        self.touches.get(&session).map(|touch| touch.timeout_ms)
+    }
+
     pub fn may_be_touched_since(&self, session: SessionId, since: Instant) -> bool {
         self.touches.get(&session).is_some_and(|touch| touch.at + GRAIN_MS >= ms(since))
     }
@@ -132,10 +136,11 @@ impl TouchRecord {
         self.was_complete_at = self.standing.complete_at.take();
     }
 
-    /// Forgets ended sessions, once they are many.
-    pub fn sweep(&mut self, table: &SessionTable) {
+    /// Forgets ended sessions, once they are many. A relay may overtake the creation of its session, so a voter
+    /// sweeps only when it is up to date, and spares the newest touches.
+    pub fn sweep(&mut self, table: &SessionTable, now: Instant) {
         if self.touches.len() > table.len() * 5 / 4 + 64 {
-            self.touches.retain(|session, _| table.contains(*session));
+            self.touches.retain(|session, touch| table.contains(*session) || touch.at + GATHER_MS > ms(now));
         }
     }
 

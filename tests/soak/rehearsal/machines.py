@@ -89,14 +89,6 @@ class Host:
                 within(3600, lambda pid=pid: pid != self.pid())
             time.sleep(0.2)
 
-    def was_reloading_at_close(self, session):
-        """faults.md lists this: a deposed leader reloads its data for so long that a client cannot wait."""
-        time.sleep(0.2)  # The log has a thread of its own.
-        _, is_cut, since = (self.directory / "log").read_text(errors="replace").rpartition('mode="Trunc"')
-        meanwhile, has_rejoined, _ = since.partition(" following ")
-        has_waited_in_vain = not has_rejoined and "no leader is found in time" in meanwhile
-        return bool(is_cut) and (has_waited_in_vain or bool(re.search(f"RK4021.*session={session:#x}", meanwhile)))
-
     def is_excused(self):
         return time.monotonic() < self.excused_until
 

@@ -11,6 +11,7 @@ import operations
 import troubles
 from findings import attempt, background, say
 from growth import steady_load
+from relay import relay
 from world import World
 
 # These take a voter away, so a lasting trouble beside them would cost the quorum.
@@ -82,8 +83,10 @@ def run(options):
             yield stage(event.__name__, event, then=world.expect_no_alert)
 
     world, passed = World(options.first == "apache"), []
-    if not all(stages()):
-        say("the rehearsal cannot go on")
+    *voters, observer = world.members
+    with relay(observer.name, observer.address, [it.address for it in [*voters, world.spare]], delay_ms=80):
+        if not all(stages()):
+            say("the rehearsal cannot go on")
     say(f"{sum(it.version for it in world.writers)} checked writes, {sum(len(it.holds) for it in world.applications)} lock holders, "
         f"{len(findings.ALL)} findings")
     print(f"rehearsal: {passed.count(True)} passed, {passed.count(False)} failed")

@@ -5,7 +5,7 @@ import time
 
 import datasets
 import wire
-from findings import background, check, found, say
+from findings import background, check, found
 from member import expect
 
 from client import BAD_VERSION, Client, Refused, SessionLost
@@ -77,11 +77,7 @@ class Resident:
                 time.sleep(self.pause)
         except OSError as error:
             if host.pid() == pid and pid and not host.is_excused():
-                loss = f"{self.name} ({self.timeout_ms} ms) lost its connection to {host}: {error}"
-                if host.was_reloading_at_close(self.client.session):
-                    say(f"LISTED: {loss}, during a reload")
-                else:
-                    found(loss)
+                found(f"{self.name} ({self.timeout_ms} ms) lost its connection to {host}: {error}")
 
 
 class Writer(Resident):

@@ -1,25 +1,19 @@
-//! Cuts uncommitted proposals off while clients stay connected.
+//! Drops uncommitted proposals, at a cost in proportion to them.
 //!
-//! No shard has seen these proposals. But the replica's tree is read anew, and changes fit only copies of the tree that
-//! made them. So the shards get the old tree's changes up to the cut, and then a copy of the new tree, which is equal.
+//! No shard has seen these proposals. The replica's tree returns to a checkpoint, and the driver rewinds the journal.
+//! Where that cannot be done, the lineage is replaced (`lineage.rs`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper_state::mail::{Answer, Past, ToShard};
+use ringkeeper_state::journal::{BatchId, JournalEnd, Rewind};
 use ringkeeper_state::session::{Owner, SessionTable};
-use ringkeeper_wire::base::{Origin, SessionId, ShardId, Zxid};
+use ringkeeper_wire::base::{Epoch, Origin, SessionId, Zxid};
+use ringkeeper_wire::marks::mark;
 
-use super::Core;
-use super::waiting::ReleaseQueue;
-use crate::replica::Effects;
-use crate::replica::recovery::State;
-
-/// What the shards get when the lineage up to the cut is known to be committed.
-pub struct Cut {
-    pub at: Zxid,
-    entries: ReleaseQueue,
-    trees: Vec<Past>,
-}
+use super::storage::Storage;
+use super::{Core, LineageState};
+use crate::replica::recovery::{BootMedia, ProgressNote};
+use crate::replica::{Effects, Replica};
 
 /// A session whose createSession is among the cut proposals.
 pub struct CutSession {
@@ -29,52 +23,125 @@ pub struct CutSession {
     pub live_ms: i32,
 }
 
+/// For the driver: make `note` durable, then the writes of the plan, and call [`Replica::on_rewound`].
+#[derive(Clone, Copy, Debug)]
+pub struct RewindOrder {
+    pub note: ProgressNote,
+    pub to: Zxid,
+    journal: u64,
+    last: BatchId,
+}
+
+impl RewindOrder {
+    pub fn plan(&self, media: &dyn BootMedia) -> Result<Rewind, String> {
+        let mut read =
+            |segment, offset, length, into: &mut Vec<u8>| media.read_segment_at(segment, offset, length, into);
+        Rewind::plan(self.journal, (self.note.segment, self.last), self.to, &mut read)
+    }
+}
+
+#[derive(Debug)]
+pub enum Rewound {
+    Done(JournalEnd),
+    /// The journal is as it was.
+    Refused(String),
+    Failed(String),
+}
+
+/// The journal is to end at `to`.
+#[derive(Clone, Copy)]
+pub struct Rewinding {
+    pub to: Zxid,
+    is_ordered: bool,
+}
+
 impl Core {
-    /// As [`Core::replace`], for a state that is a prefix of the present one. Sessions keep their connections, but for
-    /// those in `lost`. Also returns the connected sessions that the state lacks.
-    pub fn cut_to(&mut self, state: State, lost: &BTreeSet<Origin>, out: &mut Effects) -> (Cut, Vec<CutSession>) {
-        let cut = Cut {
-            at: state.zxid.max(self.zxids.committed),
-            entries: std::mem::take(&mut self.waiting),
-            trees: Vec::new(),
-        };
-        let before = std::mem::replace(&mut self.sessions.table, SessionTable::new(self.settings.tick_ms));
-        self.replace(state, out);
-        self.zxids.committed = cut.at;
+    /// No transaction that is committed will be taken back.
+    #[inline]
+    pub fn forget_checkpoints(&mut self) {
+        self.tree.forget_checkpoints(self.zxids.committed);
+        while self.sessions.uncommitted.pop_front_if(|(zxid, ..)| *zxid <= self.zxids.committed).is_some() {}
+    }
+
+    /// Takes the tree back to `to`, which sets memory apart from the disk. False if it has no such checkpoint: then
+    /// nothing has changed.
+    pub fn return_to(&mut self, to: Zxid, out: &mut Effects) -> bool {
+        self.forget_checkpoints();
+        if !self.storage.lineage.is_same() || !mark("proposals are undone in memory") || !self.tree.return_to(to) {
+            return false;
+        }
+        (self.zxids.proposed, self.storage.lineage) = (to, LineageState::Apart);
+        self.forget_state(out);
+        true
+    }
+
+    /// Takes the sessions back to the last proposal. They keep their connections, but for those in `lost`. Returns the
+    /// connected sessions that exist no more.
+    pub fn cut_sessions(&mut self, lost: &BTreeSet<Origin>) -> Vec<CutSession> {
+        let sessions = &mut self.sessions;
+        let before = std::mem::replace(&mut sessions.table, SessionTable::new(self.settings.tick_ms));
+        let mut kept = BTreeMap::from_iter(before.iter());
+        while let Some((_, session, was_ms)) =
+            sessions.uncommitted.pop_back_if(|(zxid, ..)| *zxid > self.zxids.proposed)
+        {
+            kept.remove(&session);
+            kept.extend(was_ms.map(|ms| (session, ms)));
+        }
+        kept.into_iter().for_each(|(session, ms)| sessions.table.open(session, ms, sessions.clock.now()));
         let mut unlogged = Vec::new();
         for (session, opened_ms) in before.iter() {
             let Some(origin) = before.owner(session).and_then(Owner::conn).filter(|it| !lost.contains(it)) else {
                 continue;
             };
             let live_ms = before.live_timeout_ms(session).unwrap_or(opened_ms);
-            match self.sessions.table.touch(session, self.sessions.clock.now(), live_ms) {
-                true => self.sessions.table.set_owner(session, Some(Owner::Conn(origin))),
+            match sessions.table.touch(session, sessions.clock.now(), live_ms) {
+                true => sessions.table.set_owner(session, Some(Owner::Conn(origin))),
                 false => unlogged.push(CutSession { session, origin, opened_ms, live_ms }),
             }
         }
-        (cut, unlogged)
+        unlogged
+    }
+
+    pub fn on_rewound(&mut self, outcome: Rewound, out: &mut Effects) {
+        (self.storage.rewinding, self.storage.lineage) = (None, LineageState::Apart);
+        match outcome {
+            Rewound::Done(end) => {
+                self.storage.journal.on_rewound(end);
+                self.storage.lineage = LineageState::Same;
+            }
+            Rewound::Refused(why) => tracing::info!(why, "the journal is not cut in place: a snapshot is written"),
+            Rewound::Failed(what) => self.disk().on_disk_failed(&what, out),
+        }
     }
 }
 
-impl Cut {
-    /// To be called before any transaction is applied to the new tree.
-    pub fn copy_tree(&mut self, core: &Core) {
-        self.trees =
-            (0..core.settings.shard_count).map(|_| Past { tree: core.tree.replicate(), zxid: self.at }).collect();
+impl Storage {
+    /// Memory is back at `to`, for the leader of `epoch`. Returns whether the driver is asked to rewind the journal.
+    pub fn begin_rewind(&mut self, to: Zxid, epoch: Epoch) -> bool {
+        let last = self.journal.last_durable();
+        // Within its epoch a leader may still count this member's acknowledgements, and sends the proposals again.
+        let is_dead = to < last && Epoch::of(last) < epoch;
+        let is_plain = self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
+        if self.can_rewind
+            && is_dead
+            && is_plain
+            && !self.snapshots.has_any_behind(to)
+            && mark("the journal is rewound")
+        {
+            (self.rewinding, self.lineage) = (Some(Rewinding { to, is_ordered: false }), LineageState::Reading);
+        }
+        self.rewinding.is_some()
     }
+}
 
-    /// `syncs`: answers that are due before writes up to the cut.
-    pub fn release(mut self, syncs: Vec<(Zxid, Answer)>, core: &mut Core, out: &mut Effects) {
-        self.entries.push_overtaken(syncs);
-        std::mem::swap(&mut core.waiting, &mut self.entries);
-        core.release(out);
-        std::mem::swap(&mut core.waiting, &mut self.entries);
-        self.reset_shards(core, out);
-    }
-
-    /// Without [`Cut::release`] this is only for shards whose clients are disconnected.
-    pub fn reset_shards(self, core: &mut Core, out: &mut Effects) {
-        out.mail.extend((0..).zip(self.trees).map(|(shard, past)| (ShardId(shard), ToShard::Reset(Box::new(past)))));
-        core.zxids.released = self.at;
+impl Replica {
+    #[doc(hidden)]
+    #[inline]
+    pub fn take_rewind(&mut self) -> Option<RewindOrder> {
+        let Rewinding { to, .. } = self.core.storage.rewinding.filter(|it| !it.is_ordered)?;
+        let (note, storage) = (self.note().or(self.core.storage.journal_note())?, &mut self.core.storage);
+        let (_, last) = storage.journal.last_batch()?;
+        storage.rewinding = Some(Rewinding { to, is_ordered: true });
+        Some(RewindOrder { note, to, journal: storage.journal.identity(), last })
     }
 }

@@ -32,8 +32,8 @@ pub enum LineageState {
     /// The disk has what memory has, or will when the journal's queue is written.
     #[default]
     Same,
-    /// The driver is reading the state to go on with from disk; see [`Effects::reload`]. The journal begins no
-    /// write meanwhile.
+    /// The driver is reading the state to go on with from disk ([`Effects::reload`]), or rewinding the journal
+    /// (`cut.rs`). The journal begins no write meanwhile.
     Reading,
     Apart,
     Writing(Replaced),
@@ -156,6 +156,7 @@ impl Storage {
             return Some(unreadable.due);
         }
         let (segment, through) = self.journal.landed_in()?;
+        let through = self.rewinding.filter(|_| mark("the note is lowered first")).map_or(through, |it| it.to);
         Some(ProgressNote { segment, through: Some(through), ..ProgressNote::default() })
     }
 
@@ -185,15 +186,20 @@ impl Core {
     }
 
     fn adopt_state(&mut self, state: State, out: &mut Effects) {
-        self.disk().give_up_snapshot(out);
+        self.forget_state(out);
         self.sessions.adopt(&state, self.settings.tick_ms);
         self.zxids.proposed = state.zxid;
         self.zxids.committed = state.zxid;
+        self.waiting.clear();
+        self.tree = state.tree;
+    }
+
+    /// Drops the work that rests on the state in memory.
+    pub(super) fn forget_state(&mut self, out: &mut Effects) {
+        self.disk().give_up_snapshot(out);
         self.storage.replacements += 1;
         self.storage.snapshots.space.wanted = None;
-        self.waiting.clear();
         self.telemetry.forget_digests();
-        self.tree = state.tree;
     }
 
     /// Gives every shard a copy of the tree as it is now.

@@ -155,6 +155,7 @@ impl Core {
             let record = self.proposals.records.bytes(|record| txn::encode(record, header, txn, digest));
             self.storage.journal.append(header.zxid, |bytes| bytes.extend_from_slice(&record));
             self.proposals.unsent.push((header.zxid, record));
+            self.tree.checkpoint(header.zxid);
         } else {
             self.storage.journal.append(header.zxid, |record| txn::encode(record, header, txn, digest));
         }

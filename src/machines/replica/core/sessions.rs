@@ -1,6 +1,7 @@
 //! Sessions begin, move between connections, fall silent and end (parity section 5).
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
@@ -66,8 +67,16 @@ impl Core {
         self.answer_now(origin, AnswerKind::Hangup, out);
     }
 
+    /// The transaction `zxid` is about to open or end the session, and may be cut later.
+    pub fn note_session_before(&mut self, zxid: Zxid, session: SessionId) {
+        if self.proposals.are_wanted {
+            self.sessions.uncommitted.push_back((zxid, session, self.sessions.table.timeout_ms(session)));
+        }
+    }
+
     fn open_session(&mut self, origin: Origin, timeout_ms: i32, now: Now) {
         let session = self.sessions.new_id();
+        self.note_session_before(self.zxids.proposed.next(), session);
         self.sessions.table.open(session, timeout_ms, self.sessions.clock.now());
         self.sessions.table.set_owner(session, Some(Owner::Conn(origin)));
         let (zxid, changes) = self.propose(session, Xid::default(), &Admitted::create_session(timeout_ms), now);
@@ -103,6 +112,7 @@ impl Core {
     /// Ends a session for good, with all its ephemerals, at one zxid. Its connection, if it has one, is told.
     pub fn end_session(&mut self, session: SessionId, cxid: Xid, told: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
+        self.note_session_before(self.zxids.proposed.next(), session);
         let owner = self.sessions.table.close(session).and_then(Owner::conn);
         if let Some(ended) = &mut self.sessions.ended {
             ended.note(session);
@@ -157,6 +167,8 @@ pub struct Sessions {
     pub table: SessionTable,
     /// The sessions that have ended lately. `None` where there are no local sessions.
     pub ended: Option<Ended>,
+    /// On a member: each proposal that opens or ends a session, and the timeout that the session had before it.
+    pub uncommitted: VecDeque<(Zxid, SessionId, Option<i32>)>,
     pub ids: SessionIds,
     pub clock: ExpiryClock,
 }
@@ -174,12 +186,19 @@ impl Sessions {
     pub fn new(state: &State, settings: &Settings, now: Now) -> Sessions {
         let clock = ExpiryClock::new(2 * TICK_MS, settings.shard_count, now.mono);
         let ids = SessionIds::new(now.wall.0, settings.server_id, &state.highest_ids);
-        Sessions { table: table_of(state, settings.tick_ms, &clock), ended: None, ids, clock }
+        Sessions {
+            table: table_of(state, settings.tick_ms, &clock),
+            ended: None,
+            uncommitted: VecDeque::new(),
+            ids,
+            clock,
+        }
     }
 
     /// Goes on with the sessions of another state.
     pub fn adopt(&mut self, state: &State, tick_ms: u64) {
         self.table = table_of(state, tick_ms, &self.clock);
+        self.uncommitted.clear();
         // Ids issued in a lineage that is gone may still be in clients' hands.
         self.ids.note_all(&state.highest_ids);
     }

@@ -205,6 +205,11 @@ impl Snapshots {
         self.kept.iter().filter(|kept| kept.is_whole != Some(false)).map(|kept| kept.zxid)
     }
 
+    /// Whether a snapshot behind `zxid` has its name, or may be getting it.
+    pub(super) fn has_any_behind(&self, zxid: Zxid) -> bool {
+        self.kept.iter().map(|kept| kept.zxid).chain(self.given_up).any(|other| other > zxid)
+    }
+
     pub(super) fn has_whole(&self) -> bool {
         self.kept.iter().any(|kept| kept.is_whole == Some(true))
     }

@@ -5,6 +5,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Now;
 
+use super::cut::Rewinding;
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::telemetry::Telemetry;
@@ -21,6 +22,9 @@ pub struct Storage {
     pub replacements: u64,
     /// For the driver to take, before the disk effects of a new lineage.
     pub succession: Option<Succession>,
+    /// The driver knows [`RewindOrder`](super::cut::RewindOrder).
+    pub can_rewind: bool,
+    pub(super) rewinding: Option<Rewinding>,
     /// Files that a start could not read, until there is a lineage to take their place.
     pub(super) unreadable: Option<Unreadable>,
     /// The first batch of this start is on disk.
@@ -58,6 +62,8 @@ impl Storage {
             lineage: LineageState::Same,
             replacements: 0,
             succession: None,
+            can_rewind: false,
+            rewinding: None,
             unreadable,
             has_landed: false,
             failed: false,

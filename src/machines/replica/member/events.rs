@@ -23,7 +23,7 @@ use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
-use crate::replica::{Effects, Ending, PeerNews, PeerPort, ReloadResult, StretchNews};
+use crate::replica::{Effects, Ending, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
 
 /// The core, the time and the effects, as the replica lends them to its member for one event.
 pub struct Turn<'a> {
@@ -132,7 +132,8 @@ impl Member {
             if member.orders() && !cx.core.restore.is_under_way() {
                 cx.core.reap(cx.now);
             }
-            if !member.learner_sync.reads_journal() && member.is_in_epoch() {
+            let is_needed = member.role.has_learners() && member.role.learners().need_journal();
+            if !is_needed && !member.learner_sync.reads_journal() && member.is_in_epoch() {
                 cx.core.storage.purge_when_due(cx.core.zxids.committed, cx.now, cx.out);
             }
             member.manage_space(cx);
@@ -144,6 +145,13 @@ impl Member {
     /// The state that [`Effects::reload`] asked for has been read.
     pub fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.reload(reloaded, cx));
+        self.handle(turn, Member::look_when_at_rest);
+    }
+
+    /// The driver has carried a [`RewindOrder`](crate::replica::RewindOrder) out.
+    pub fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
+        turn.core.on_rewound(outcome, turn.out);
+        self.handle(turn, Member::go_on_behind_cut);
         self.handle(turn, Member::look_when_at_rest);
     }
 
@@ -199,6 +207,7 @@ impl Member {
         turn.core.disk().open_waiting_snapshot(turn.now, turn.out);
         turn.core.disk().write_next(turn.now, turn.out);
         turn.core.release(turn.out);
+        turn.core.forget_checkpoints();
         self.requests.forget_answered(turn.core);
         self.check(turn.core);
     }
@@ -210,7 +219,6 @@ impl Member {
         let is_alone = self.service() == Service::Everybody && !self.is_in_epoch() && self.hold.is_none();
         assert!(!is_alone, "clients are served without a leader");
         assert!(self.hold.is_none() || !self.is_in_epoch(), "a hold outlasts the beginning of an epoch");
-        assert!(self.cut.is_none() || self.hold.is_some(), "the shards keep a tree that was cut");
     }
 
     fn route_peer_news(&mut self, news: PeerNews<'_>, cx: &mut Context<'_>) {
@@ -250,11 +258,11 @@ impl Member {
                 }
                 None => {} // Closed by this server meanwhile.
             },
-            PeerNews::Drained { link } => {
-                if let Some(LinkKind::Learner) = self.links.get(link) {
-                    cx.steps.master(|out| self.role.learners().on_drained(link, now, out));
-                }
-            }
+            PeerNews::Drained { link } => match self.links.get(link) {
+                Some(LinkKind::Learner) => cx.steps.master(|out| self.role.learners().on_drained(link, now, out)),
+                Some(LinkKind::Leader) => self.role.following().connection.on_drained(cx.out),
+                _ => {}
+            },
             PeerNews::Closed { link } => match self.links.remove(link) {
                 Some(LinkKind::Election) => self.voting.on_closed(link, cx),
                 Some(LinkKind::Learner) => {

@@ -58,6 +58,7 @@ use election::false_alarms::FalseAlarms;
 use election::stalls::DiskStalls;
 use election::voting::Voting;
 use epoch_change::plan::EpochChange;
+use epoch_change::priority::Priority;
 use events::IdleSteps;
 use leader::learner_sync::LearnerSync;
 use learner::dialling::Dialler;
@@ -70,7 +71,6 @@ use ringkeeper_zab::sessions::{Hold, Peers};
 use role::Role;
 
 use crate::replica::core::Core;
-use crate::replica::core::cut::Cut;
 use crate::replica::recovery::CheckedEpochs;
 use crate::replica::{ApacheLimits, EmptyDisk, EnsembleSettings, PeerEffect};
 pub use events::Turn;
@@ -96,10 +96,10 @@ pub struct Member {
     /// How long that lasts at most in an election; with 0 clients are disconnected at once.
     pub(super) hold_ms: u64,
     held: Vec<Held>,
-    /// The lineage was cut during the hold, and the shards still have the old tree.
-    cut: Option<Box<Cut>>,
     pub(super) false_alarms: FalseAlarms,
     pub(super) apache_limits: Option<ApacheLimits>,
+    pub(super) priority: Priority,
+    pub(super) backlog_bytes_max: usize,
     peers: Peers,
     barriers: Barriers,
     /// As the shards were last told.
@@ -150,9 +150,10 @@ impl Member {
             hold: None,
             hold_ms: limits::ELECTION_HOLD_MS,
             held: Vec::new(),
-            cut: None,
             false_alarms: FalseAlarms::default(),
             apache_limits: None,
+            priority: Priority::default(),
+            backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
             peers: Peers::default(),
             barriers: Barriers::default(),
             has_keeper_writes: false,
@@ -183,6 +184,7 @@ impl Member {
     fn join(&mut self, turn: &mut Turn<'_>) {
         let core = &mut *turn.core;
         core.proposals.are_wanted = true;
+        core.tree.checkpoint(core.zxids.proposed);
         if self.settings.local_sessions {
             core.sessions.ended = Some(Ended::default());
         }

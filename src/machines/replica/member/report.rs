@@ -43,7 +43,11 @@ impl Member {
 
     /// To operators and probes a member without a leader does not serve, though its clients stay.
     pub fn reported_service(&self) -> Service {
-        if self.hold.is_some() && !self.epoch_change.is_planned() { Service::Nobody } else { self.service() }
+        if self.hold.is_some() && !self.epoch_change.is_planned() || self.suspects_leader() {
+            Service::Nobody
+        } else {
+            self.service()
+        }
     }
 
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
@@ -91,6 +95,10 @@ impl Member {
                 .filter(|id| self.voting.mesh().is_foreign(*id))
                 .collect(),
             flapping_learners: self.diagnostics.rejoins.flapping(now.mono),
+            round_trips_us: match &self.role {
+                Role::Leading(leader) => leader.learners().round_trips().collect(),
+                _ => Vec::new(),
+            },
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,

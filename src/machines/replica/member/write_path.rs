@@ -137,15 +137,21 @@ impl Member {
         if op == OpCode::CreateSession {
             let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
             core.sessions.ids.note_new(session);
+            core.note_session_before(core.zxids.proposed.next(), session);
             core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
             core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
             let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);
             return core.waiting.push(Entry { zxid, changes, answer: None });
         }
         if op == OpCode::CloseSession && lives {
+            let is_elsewhere = core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link));
             // The end may be a client's wish, the operator's, or an expiry at the learner: all look the same. If a
             // connection of this server has the session by now, it did not ask for the end.
-            return core.end_session_for(session, cxid, &ids, now);
+            core.end_session_for(session, cxid, &ids, now);
+            if cxid == Xid::default() && is_elsewhere {
+                self.role.leader().note_expiry_of(session, core.zxids.proposed);
+            }
+            return;
         }
         let submit = remote_submit(session, cxid, op, body, ids);
         let owner = core.sessions.table.owner(session);
@@ -209,6 +215,7 @@ impl Member {
         };
         let record = amended.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
+        cx.core.tree.checkpoint(zxid);
         if self.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Apart) {
             cx.core.log_record(zxid, &record, cx.now);
         }
@@ -254,6 +261,7 @@ impl Member {
                     true => core.sessions.ids.note_new(header.session),
                     false => core.sessions.ids.note(header.session),
                 }
+                core.note_session_before(zxid, header.session);
                 core.sessions.table.open(header.session, timeout_ms, core.sessions.clock.at(cx.now.mono));
                 if let Some(Answer { to, .. }) = &answer {
                     core.sessions.table.set_owner(header.session, Some(Owner::Conn(*to)));
@@ -264,6 +272,7 @@ impl Member {
                 upgraded = self.clients.finish_upgrade(header.session, core).then_some(header.session);
             }
             Txn::CloseSession { .. } => {
+                core.note_session_before(zxid, header.session);
                 let owner = core.sessions.table.close(header.session).and_then(Owner::conn);
                 self.requests.forget_writes(header.session);
                 self.moves.forget(header.session);

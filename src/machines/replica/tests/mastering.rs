@@ -263,7 +263,7 @@ fn touches_of_observers_sessions_go_with_the_own_ones() {
 }
 
 #[test]
-fn a_silent_observer_is_dropped_and_one_that_cannot_keep_up_begins_anew() {
+fn a_silent_observer_is_dropped_and_one_that_cannot_keep_up_comes_again_behind_its_snapshot() {
     let settings = EnsembleSettings { observer_master_bytes_max: 1_000, ..follower() };
     let mut rig = Rig::new(settings);
     let leader = rig.follow(2, 1, 5);
@@ -273,13 +273,11 @@ fn a_silent_observer_is_dropped_and_one_that_cannot_keep_up_begins_anew() {
     let link = rig.accepted(PeerPort::Observers);
     rig.receive(link, &learner_info(PacketKind::ObserverInfo, 9, 1));
     rig.receive(link, &ack_epoch(-1, -1));
-    let mut counter = 5;
-    while !rig.closed.contains(&link) {
-        counter += 1;
-        assert!(counter < 30, "it is never dropped");
-        rig.commit(leader, ONE + counter);
-    }
-    assert!(counter > 7, "after {counter}");
+    let counter = 30;
+    (6..=counter).for_each(|counter| rig.commit(leader, ONE + counter));
+    assert_eq!(rig.closed, []);
+    (0..3).for_each(|_| rig.take(&mut |replica, now, out| replica.on_peer(PeerNews::Drained { link }, now, out)));
+    rig.receive(link, &Packet::bare(PacketKind::Ack, Zxid(ONE)));
     for _ in 0..20 {
         rig.wait(50);
         rig.receive(leader, &Packet::bare(PacketKind::Ping, Zxid(ONE + counter)));

@@ -88,7 +88,7 @@ impl Rig {
         self.take(&mut |replica, now, out| news.take().expect("told once")(replica, now, out));
     }
 
-    fn take(&mut self, news: &mut dyn FnMut(&mut Replica, Now, &mut Effects)) {
+    pub fn take(&mut self, news: &mut dyn FnMut(&mut Replica, Now, &mut Effects)) {
         let now = at(self.ms);
         let mut out = Effects::default();
         news(&mut self.replica, now, &mut out);

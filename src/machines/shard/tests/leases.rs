@@ -217,3 +217,17 @@ fn an_event_waits_for_an_overdue_ping() {
         assert_eq!(told, [(-1, 0), (-2, 0)]);
     }
 }
+
+#[test]
+fn no_event_waits_for_a_library_that_pings_after_two_thirds() {
+    let mut rig = Rig::new();
+    let conn = rig.connect();
+    rig.pass_ms(6_666);
+    rig.shard.on_tick(rig.now, &mut rig.out);
+    rig.send(conn, &exists(1, "/a", true));
+    rig.output(conn);
+    rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+    rig.pass_ms(5_000);
+    rig.commit(&create("/a", b""));
+    assert_eq!(heads(&rig.output(conn)), [(-1, 0)]);
+}

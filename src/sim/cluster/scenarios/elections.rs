@@ -277,7 +277,8 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
             s.wait(3_000)?;
             let epoch = s.epoch();
             (0..2).for_each(|member| s.stop(member));
-            s.wait(12_000)?; // Member 2 votes for member 3, which is no quorum.
+            s.until("the leader steps down", |s| !s.serves(3))?;
+            s.wait(500)?; // Member 2 votes for member 3, which is no quorum.
             s.stop(3);
             assert!(s.mount_foreign_disk(3));
             // The others learn that member 3 is foreign before they see that vote.

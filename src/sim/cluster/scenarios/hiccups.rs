@@ -26,7 +26,9 @@ fn a_follower_is_cut_off_for_a_moment() {
     scenario(&calm(), "clients are held for the same epoch", Invariant(62), |s| {
         let [_, follower] = s.roles();
         s.connect_for(follower, 10_000)?;
-        (0..3).try_for_each(|_| s.must_ride_out(Hiccup::Cut, &[follower], 800_000))
+        (0..3).try_for_each(|_| s.must_ride_out(Hiccup::Cut, &[follower], 800_000))?;
+        s.reset_link(follower, s.roles::<1>()[0])?;
+        s.within(1_000, 62, |s| s.write(b"on a new link"))
     });
 }
 
@@ -55,7 +57,7 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
     for mark in [
         "a deposed leader holds its clients",
         "a learner cuts the end of an earlier epoch",
-        "clients stay through a cut",
+        "proposals are undone in memory",
     ] {
         scenario(&calm(), mark, Invariant(62), |s| {
             let [leader, follower] = s.roles();
@@ -75,17 +77,16 @@ fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
 }
 
 #[test]
-fn a_deposed_leader_reloads_a_large_tree_for_longer_than_its_lease() {
+fn a_deposed_leader_is_cut_off_for_longer_than_its_lease() {
     scenario(&calm(), "output waits for a new lease", Invariant(62), |s| {
         let [leader] = s.roles();
         s.connect_for(leader, 10_000)?;
         s.wait(200)?;
-        s.plan.reload_us = Some(3_000_000);
         s.isolate(leader);
         s.submit(set(b"never committed"));
-        s.wait(1_000)?;
+        s.wait(4_000)?;
         s.heal_at_once();
-        s.wait(4_500)?;
+        s.wait(1_500)?;
         s.within(1_000, 62, |s| s.write(b"on the same connection"))
     });
 }
@@ -155,7 +156,7 @@ fn a_follower_returns_with_outstanding_proposals() {
             let [leader, follower, other] = s.roles();
             s.connect_for(follower, 10_000)?;
             s.wait(1_500)?;
-            s.plan.reload_us = Some(2_000_000);
+            let snapshots = s.summary.snapshots;
             s.stall_disk(leader, 300);
             s.stall_disk(other, 300);
             s.ask(CLIENT, vec![set(b"first"), Op::Sync { path: "/".into() }, set(b"second")]);
@@ -165,7 +166,8 @@ fn a_follower_returns_with_outstanding_proposals() {
             if loses_leader {
                 s.stop(leader);
             }
-            s.within(1_000, 62, |s| s.write(b"third"))
+            s.within(1_000, 62, |s| s.write(b"third"))?;
+            s.until_promised(&[62], "no snapshot is written", |s| s.summary.snapshots == snapshots)
         });
     }
 }
@@ -312,9 +314,9 @@ fn an_elected_server_opens_its_port_late() {
         let [leader, elected, follower] = s.roles();
         s.connect_to(follower)?;
         s.wait(200)?;
-        s.members[elected].closed_until = s.now + 600_000;
+        s.members[elected].closed_until = s.now + 480_000;
         s.stop(leader);
-        s.within(900, 39, |s| s.write(b"without a second election"))
+        s.within(600, 39, |s| s.write(b"without a second election"))
     });
 }
 
@@ -347,16 +349,16 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
 }
 
 #[test]
-fn writes_wait_at_a_paused_leader_whose_data_takes_long_to_read() {
+fn writes_wait_at_a_paused_leader() {
     scenario(&calm(), "a leader orders nothing after a pause", Invariant(62), |s| {
         let [leader, follower] = s.roles();
         s.connect_for(leader, 10_000)?;
         s.dial_member(0, follower, 10_000)?;
         s.wait(500)?;
-        s.plan.reload_us = Some(2_000_000);
         s.pause_for(leader, 2_000);
         s.ask(0, vec![set(b"forwarded")]);
-        s.within(2_500, 62, |s| s.write(b"of its own client"))
+        s.within(2_500, 62, |s| s.write(b"of its own client"))?;
+        s.until_promised(&[62], "nothing is cut", |_| !marks::is_reached("proposals are undone in memory"))
     });
 }
 
@@ -373,6 +375,7 @@ fn a_leader_is_deposed_with_a_write_and_a_sync_of_one_xid() {
         s.submit(Op::Sync { path: "/".into() });
         s.wait(20)?;
         s.restart(follower)?;
+        s.wait(1_500)?;
         s.heal_at_once();
         s.within(5_000, 5, |s| s.write(b"behind both answers"))
     });

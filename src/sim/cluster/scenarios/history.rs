@@ -91,6 +91,7 @@ fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
         s.wait(200)?;
         s.isolate(leader);
         s.submit(create("/never", &open_acl()));
+        s.submit(super::script::set(&[7; 40_000])); // In another segment, so the journal cannot be rewound.
         s.wait(100)?;
         s.stop(leader);
         s.wait(5_000)?;
@@ -244,6 +245,7 @@ fn a_member_is_imported_twice_and_its_earlier_files_stay() {
             s.wait(200)?;
             s.isolate(follower);
             s.submit(create("/never", &open_acl()));
+            s.submit(super::script::set(&[7; 40_000])); // In another segment, so the journal cannot be rewound.
             s.wait(100)?;
             s.stop(follower);
             s.wait(5_000)?;

@@ -6,8 +6,10 @@
 
 mod disks;
 mod elections;
+mod graphs;
 mod hiccups;
 mod history;
+mod links;
 mod promises;
 mod script;
 mod sessions;

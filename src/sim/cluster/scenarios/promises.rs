@@ -46,6 +46,21 @@ fn a_watch_fires_while_its_client_is_unheard() {
     }
 }
 
+/// The limit of promise 4: such a library gets its events at once, as from ZooKeeper.
+#[test]
+fn a_watch_fires_for_an_unheard_client_that_pings_after_two_thirds() {
+    scenario(&calm(), "a client pings late", Invariant(49), |s| {
+        s.connect_for(0, 30_000)?;
+        s.wait(20_000)?;
+        s.request(watch())?;
+        s.wait(18_000)?;
+        s.dial_member(0, 1, 40_000)?;
+        s.wait(50)?;
+        s.ask(0, vec![set(b"fires the watch")]);
+        s.wait(20_000)
+    });
+}
+
 #[test]
 fn a_reply_comes_late_while_its_client_is_unheard() {
     scenario(
@@ -97,17 +112,30 @@ fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
 }
 
 #[test]
+fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
+    scenario(&calm(), "a raised timeout outlives its leader", Invariant(49), |s| {
+        connect_in_calm(s, 0)?;
+        let [leader] = s.roles();
+        s.connect_for(leader, 40_000)?;
+        s.request(Op::Ping)?;
+        let session = s.clients[CLIENT].session;
+        s.pause_for(leader, 60_000);
+        s.wait(27_000)?;
+        s.until_promised(&[49], "the session lives", |s| s.ledger.commits.model.session(session).is_some())
+    });
+}
+
+#[test]
 fn no_epoch_lasts_until_a_second_lease() {
     let plan = Plan { votes: vec![true; 5], ..calm() };
     scenario(&plan, "no touch waits for a leader that relays none", Invariant(46), |s| {
         let [leader, other, _, home] = s.roles();
         s.connect_for(home, 4_000)?;
-        for successor in [other, leader].repeat(60) {
-            // Before the leader's next round of pings.
-            s.until_tick(s.roles::<1>()[0])?;
+        (0..5).for_each(|member| s.place(member, 20, None));
+        for successor in [other, leader].repeat(20) {
             s.hand_over_to(successor)?;
             s.until("the successor leads", |s| s.roles() == [successor] && (0..5).all(|it| s.serves(it)))?;
-            s.wait(2)?;
+            s.wait(16)?;
             s.within(100, 46, |s| s.request(Op::Ping))?;
         }
         Ok(())

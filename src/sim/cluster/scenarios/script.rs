@@ -9,6 +9,7 @@ use crate::cluster::hiccups::Hiccup;
 use crate::cluster::lasting_faults::{FOR_GOOD_US, LastingFault};
 use crate::cluster::member::Stop;
 use crate::cluster::network::OnWire;
+use crate::cluster::routes::Route;
 use crate::cluster::world::{Cluster, MemberEvent, WorldEvent};
 use crate::disk::Flip;
 use crate::failure::{Failure, broken};
@@ -143,6 +144,20 @@ impl Script {
     /// Holds back all bytes in this direction.
     pub(super) fn cut(&mut self, from: usize, to: usize) {
         self.network.blocked.insert((from, to));
+    }
+
+    /// Gives all links of the member this round trip and bandwidth, and TLS.
+    pub(super) fn place(&mut self, member: usize, round_trip_ms: u64, bytes_per_ms: Option<u64>) {
+        let route = Route { delay_us: round_trip_ms * 500, bytes_per_ms, has_tls: true, failing_lookups: 0 };
+        for other in 0..self.members.len() {
+            self.network.routes.extend([((member, other), route), ((other, member), route)]);
+        }
+        self.expiry.fault_until(self.now + FOR_GOOD_US);
+    }
+
+    pub(super) fn part(&mut self, a: usize, b: usize) {
+        self.cut(a, b);
+        self.cut(b, a);
     }
 
     pub(super) fn isolate(&mut self, member: usize) {

@@ -483,7 +483,8 @@ fn silence_is_broken_at_doubling_intervals_up_to_a_minute() {
     }
     assert_eq!(interval, 60_000);
     server.wait(30_000);
-    server.receive(2, notification_of(Looking, 1, 0, 1, 0));
+    server.receive(2, notification_of(Looking, 2, 0, 1, 0));
+    server.out.clear();
     server.wait(59_999);
     assert_eq!(server.out, [], "the pause counts from the last message");
     server.wait(1);
@@ -615,9 +616,9 @@ fn an_observer_asks_each_second_however_long_nobody_leads() {
         election.on_tick(Instant(0).plus_ms(second * 1000), &mut out);
         assert!(out.contains(&ElectionEffect::ConnectAll), "after {second} s");
         // One voter's vote is no quorum, and does not postpone the next broadcast.
-        let (state, leader, zxid, peer_epoch) = (PeerState::Leading, ServerId(3), Zxid::ZERO, second as i64);
+        let (state, leader, zxid, peer_epoch) = (PeerState::Following, ServerId(3), Zxid::ZERO, second as i64);
         let notification =
             Notification { state, leader, zxid, election_epoch: 1, peer_epoch, version: 2, config: None };
-        election.on_notification(leader, notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
+        election.on_notification(ServerId(2), notification, Instant(0).plus_ms(second * 1000 + 900), &mut out);
     }
 }

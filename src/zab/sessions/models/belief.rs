@@ -15,7 +15,7 @@ use crate::sessions::{KnownTo, UNSHARED_MS_MAX, earliest_expiry};
 const ONE_HOLDER: &str = "no session expires while its client believes that it is connected";
 
 const STEP_MS: i64 = 1_000;
-const SLOW_STEP_MS: u64 = 968;
+const SLOW_STEP_MS: u64 = 970;
 const NOW: Instant = Instant(1 << 40);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,6 +30,8 @@ enum Rule {
     GrantNeedsQuorum,
     /// L5.
     NoEventWhenQuiet,
+    /// L7.
+    NamesExpiries,
     /// E1.
     WaitsForSilentMember,
     /// E2.
@@ -176,7 +178,12 @@ impl Model for Belief {
     }
 
     fn actions(&self, s: &State, steps: &mut Vec<Step>) {
+        // The commit may wait behind bulk data for any time. A lease that overtakes it closes the connection.
         if s.is_expired {
+            let is_renewed = s.link == Link::Deposed || !self.has(Rule::NamesExpiries);
+            steps.extend([Step::Wait, Step::PingRound]);
+            steps.extend(is_renewed.then_some(Step::Report { is_answered: true }));
+            steps.extend(self.may_serve(s).then_some(Step::Request));
             return;
         }
         let is_quiet = Lease::is_quiet(NOW.micros_since(slow(s.touched)) as i64, self.timeout_ms())
@@ -237,7 +244,8 @@ fn no_client_believes_in_an_expired_session() {
 #[test]
 fn each_rule_is_needed() {
     use Rule::*;
-    let leases = [LeaseNeedsReport, LeaseNeedsQuorum, LeaseNeedsSharing, GrantNeedsQuorum, NoEventWhenQuiet];
+    let leases =
+        [LeaseNeedsReport, LeaseNeedsQuorum, LeaseNeedsSharing, GrantNeedsQuorum, NoEventWhenQuiet, NamesExpiries];
     for rule in leases.into_iter().chain([WaitsForSilentMember, RestartsTimeout, RelaysTouches, WaitsForAbsentMember]) {
         must_break(Belief { without: Some(rule), timeout: 6 }, ONE_HOLDER);
     }

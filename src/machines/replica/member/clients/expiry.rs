@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::{Ability, Ensemble, KnownTo, TouchRecord, earliest_expiry};
+use ringkeeper_zab::{Leader, MasterEffect};
 
 use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
@@ -60,6 +60,9 @@ impl Expiry {
             let touched = ago(sessions.last_touch(session).map_or(0, |at| now.millis_since(at)));
             let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
             let touched = if is_claimed { touched } else { touched.max(ago(mono.millis_since(self.past_until))) };
+            // A client may have raised its timeout under an earlier leader.
+            let is_raised = |ms: &i32| *ms > timeout_ms && !is_claimed && mark("a raised timeout outlives its leader");
+            let timeout_ms = touches.longest_timeout_ms(session).filter(is_raised).unwrap_or(timeout_ms);
             earliest_expiry(touched, KnownTo::Leader { unleased_ms }, stopped_ms.map(ago), timeout_ms) >= 0
         });
         let stopped = learners.stopped_ms(|_, _| true).map(|ms| mono.minus_ms(ms));
@@ -125,8 +128,8 @@ impl Member {
     /// Must come before each round of pings: a voter's answer shows that it has the touches.
     pub(in super::super) fn tick_touches(&mut self, cx: &mut Context<'_>) {
         self.note_contacts(cx.now.mono);
-        self.leases.touches.sweep(&cx.core.sessions.table);
         if self.orders() {
+            self.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
             let (views, leader) = (self.views(), self.role.leader());
             let ensemble = Ensemble {
                 led: leader.led(),
@@ -150,7 +153,7 @@ impl Member {
         let leader = self.role.leader();
         for (link, relay) in self.leases.touches.take_relays(|link| leader.learners().has(link), cx.now.mono) {
             leader.on_touches_relayed();
-            cx.steps.master(|out| leader.learners_mut().feed(link, relay.to_packets().into(), out));
+            cx.steps.master(|out| out.push(MasterEffect::Send { link, bytes: relay.to_packets().into() }));
         }
     }
 

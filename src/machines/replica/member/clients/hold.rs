@@ -20,7 +20,6 @@ use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::timeout_of_creation;
 use crate::replica::member::role::Role;
-use crate::replica::recovery::State;
 
 /// By default, clients wait no longer for a quorum whose processes have ended.
 const RESTART_MS: u64 = 2_000;
@@ -63,11 +62,12 @@ impl Member {
         !self.held.is_empty() || self.lacks_leader(now)
     }
 
-    /// A leader that has stood still may have been replaced. To drop its proposals it would have to read its data anew.
+    /// A leader that has stood still may have been replaced.
     #[inline]
     fn lacks_leader(&self, now: Instant) -> bool {
         self.hold.is_some()
             || self.epoch_change.is_planned()
+            || self.suspects_leader() && self.is_in_epoch()
             || matches!(&self.role, Role::Leading(leader) if self.false_alarms.has_paused_since(leader.led(), now))
                 && self.orders()
                 && mark("a leader orders nothing after a pause")
@@ -108,7 +108,11 @@ impl Member {
                 && mark("clients are held for any later epoch");
         let epochs = can_hold.then(|| first..=if can_skip { Epoch(i64::MAX) } else { lost.next() });
         // Invariant 38.
-        let until = cx.now.mono.plus_ms(self.hold_ms).min(self.leases.led().plus_ms(self.settings.sync_ms()));
+        let suspected = if let Role::Following(following) = &self.role { following.suspicion.since() } else { None };
+        let until = suspected
+            .unwrap_or(cx.now.mono)
+            .plus_ms(self.hold_ms)
+            .min(self.leases.led().plus_ms(self.settings.sync_ms()));
         Hold { lost, began: cx.now.mono, until, epochs, announced: None }
     }
 
@@ -134,26 +138,6 @@ impl Member {
         }
     }
 
-    /// TRUNC: goes on with a prefix of the lineage, and with the clients that wait.
-    pub(in super::super) fn cut_under_clients(&mut self, state: State, cx: &mut Context<'_>) {
-        let to = state.zxid.max(cx.core.zxids.committed);
-        let mut lost = self.requests.on_cut(to, cx.core.waiting.cut_behind(to));
-        let (mut cut, sessions) = cx.core.cut_to(state, &lost, cx.out);
-        for it in sessions {
-            let was_local = self.settings.local_sessions && cx.core.sessions.ids.has_given(it.session);
-            if was_local && mark("a cut upgrade is repeated") {
-                self.clients.repeat_upgrade(&it, cx.core);
-            } else {
-                lost.insert(it.origin);
-            }
-        }
-        self.read_view(cx.core, cx.now, cx.out);
-        self.learner_sync.restart(cx.core.zxids.proposed);
-        cut.copy_tree(cx.core);
-        self.cut = Some(Box::new(cut));
-        lost.into_iter().for_each(|origin| cx.core.answer_now(origin, AnswerKind::Hangup, cx.out));
-    }
-
     pub(in super::super) fn give_up_hold(&mut self, why: &str, cx: &mut Context<'_>) {
         if self.hold.is_some() {
             if self.service() == Service::Everybody {
@@ -168,17 +152,13 @@ impl Member {
         if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
             return self.give_up_hold("the journal does not tell what its clients did meanwhile", cx);
         }
-        if let Some(cut) = self.cut.take() {
-            let syncs = self.requests.take_overtaken_syncs(cut.at);
-            cut.release(syncs, cx.core, cx.out);
-        }
         cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(Zxid(i64::MAX)));
     }
 
     /// The epoch has begun, and clients are served.
     pub(in super::super) fn end_hold(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         let Some(hold) = self.hold.take() else { return };
-        assert!(hold.leads_to(epoch) && self.cut.is_none(), "clients go on in an epoch that was not checked");
+        assert!(hold.leads_to(epoch), "clients go on in an epoch that was not checked");
         let (waited_ms, held) = (cx.now.mono.millis_since(hold.began), self.held.len());
         tracing::info!(waited_ms, held, "clients go on under the new leader");
         let is_planned = hold.announced == Some(epoch);

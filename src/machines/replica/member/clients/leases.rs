@@ -55,6 +55,7 @@ pub struct LeaseRequests {
     first: Option<Instant>,
     /// The next request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
+    pub priority: u8,
 }
 
 struct LeaseRequest {
@@ -127,6 +128,7 @@ impl Leases {
             awaits_moves: !settings.observer && observers.is_none(),
             takes_back: false,
             shares_touches: true,
+            priority: following.lease_requests.priority,
             has_keeper_writes: true,
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
         };

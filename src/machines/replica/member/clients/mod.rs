@@ -173,7 +173,10 @@ impl Member {
         }
         let ending = cx.core.ending_of(session);
         match ending {
-            Ending::Begun { .. } if self.orders() => cx.core.end_session_for(session, Xid::default(), by, cx.now),
+            Ending::Begun { .. } if self.orders() => {
+                cx.core.end_session_for(session, Xid::default(), by, cx.now);
+                self.role.leader().note_expiry_of(session, cx.core.zxids.proposed);
+            }
             Ending::Begun { .. } => {
                 let op = OpCode::CloseSession.code();
                 let request = Forwarded { session, cxid: Xid::default(), op, body: Bytes::new() };
@@ -202,7 +205,6 @@ impl Member {
         // A stalled shard may not know of this yet, and submit an old request of such a connection later.
         cx.core.sessions.table.disown(self.settings.me);
         self.serve_clients(Service::Nobody, cx);
-        self.cut.take().into_iter().for_each(|cut| cut.reset_shards(cx.core, cx.out));
     }
 
     /// Lets read-only clients in once the search for a leader has taken long enough.

@@ -230,6 +230,7 @@ impl Clients {
             return requests.send(upgrade, role.learner(), cx);
         }
         let core = &mut *cx.core;
+        core.note_session_before(core.zxids.proposed.next(), session);
         core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
         self.finish_upgrade(session, core);
         let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);

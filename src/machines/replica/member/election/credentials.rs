@@ -26,6 +26,7 @@ pub struct Credentials {
     key: Option<Key>,
     /// Random bytes, for the case that this server has to make the key.
     fresh_key: Option<Key>,
+    pub own_address: Option<std::net::IpAddr>,
 }
 
 impl Credentials {
@@ -94,7 +95,7 @@ impl Credentials {
 
     pub fn stamp_and_sign(&self, notification: &[u8], settings: &EnsembleSettings) -> Bytes {
         let stamped = self.stamp(notification);
-        self.key.map(|key| card::attach(&stamped, settings.own(), &key)).unwrap_or(stamped)
+        self.key.map(|key| card::attach(&stamped, settings.own(), self.own_address, &key)).unwrap_or(stamped)
     }
 }
 

@@ -118,6 +118,7 @@ impl Member {
     }
 
     fn on_notification(&mut self, from: ServerId, notification: Notification, cx: &mut Context<'_>) {
+        self.weigh_word(from, &notification, cx);
         let is_looking = matches!(self.role, Role::Looking);
         self.false_alarms.on_notification(from, cx.now.mono);
         if let Role::Following(following) = &mut self.role
@@ -329,6 +330,9 @@ impl Member {
 
     /// Ends the role and closes its links. Clients stay.
     pub(super) fn end_role(&mut self, cx: &mut Context<'_>) {
+        if self.leads() {
+            cx.steps.master(|out| self.role.learners().flush(out));
+        }
         for step in cx.steps.end_role() {
             match step {
                 LastStep::SendToLearner { link, bytes } => cx.out.peer.push(PeerEffect::Send { link, bytes }),
@@ -371,7 +375,7 @@ impl Member {
             && let Some(pause_ms) = self.stalls.give_up_term(leader, &self.settings)
         {
             self.voting.pause_until(cx.now.mono.plus_ms(pause_ms));
-            return self.leave_role("this server's disk does not take the new epoch", cx);
+            return self.lose_leader("this server's disk does not take the new epoch", cx);
         }
         if self.stalls.is_stalled() && leader.holds_up_next_view() && mark("a stalled leader holds up a new list") {
             return self.leave_role("this server's disk does not take the new list of servers", cx);
@@ -437,6 +441,10 @@ impl Member {
 impl Member {
     pub fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
         self.voting.credentials.set_keys(kept, fresh);
+    }
+
+    pub fn on_own_address(&mut self, address: std::net::IpAddr) {
+        self.voting.credentials.own_address = Some(address);
     }
 
     pub fn key(&self) -> Option<&Key> {

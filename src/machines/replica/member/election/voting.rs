@@ -159,7 +159,7 @@ impl Voting {
     pub fn begin_term(&mut self) -> u64 {
         let gather_ms = GATHER_MS_MAX.saturating_mul(1 << self.failed_terms.min(16));
         self.failed_terms += 1;
-        gather_ms
+        gather_ms + 2 * self.mesh.distance_ms()
     }
 
     pub fn on_epoch_begun(&mut self, epoch: Epoch) {
@@ -272,6 +272,11 @@ impl Voting {
 
     pub fn connect_all(&mut self, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
+    }
+
+    /// Earlier failures and silences of the voters count no more.
+    pub fn begin_inquiry(&mut self) {
+        self.mesh.set_looking(false);
     }
 
     pub fn redial_hanging(&mut self, cx: &mut Context<'_>) {

@@ -19,6 +19,7 @@
 
 pub mod homes;
 pub mod plan;
+pub mod priority;
 
 use homes::send_session_homes;
 use ringkeeper_state::mail::Service;
@@ -35,6 +36,13 @@ impl Member {
         if self.epoch_change.tick(&self.role, &self.settings, cx) {
             // Requests of learners have been dropped meanwhile. The learners know only when their links end.
             self.lose_leader("the end of the epoch gets no quorum", cx);
+        }
+        if self.orders()
+            && !self.epoch_change.is_under_way(cx.now.mono)
+            && let Some(preferred) = self.priority.take_due(self.role.leader(), cx.now.mono)
+            && self.epoch_change.ask_successor(Some(preferred), &mut self.role, cx).is_ok()
+        {
+            tracing::info!(server = %preferred, "the successor has a higher ringkeeper.leaderPriority");
         }
     }
 
@@ -64,6 +72,7 @@ impl Member {
         }
         let successor = self.epoch_change.successor().and_then(|successor| leader.successor(Some(successor)).ok());
         if let Some(successor) = successor {
+            self.priority.is_waived = leader.preferred_successor(self.priority.configured, 0) != Some(successor);
             send_session_homes(successor, leader, &self.settings, cx);
         }
         self.restart_role(next, successor, cx);

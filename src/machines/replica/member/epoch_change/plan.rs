@@ -187,7 +187,7 @@ impl EpochChange {
 
 // Leadership transfer.
 impl EpochChange {
-    /// On the leader: asks `wanted`, or the follower that is furthest, to lead next.
+    /// On the leader: asks `wanted`, or the best follower, to lead next.
     pub fn ask_successor(
         &mut self,
         wanted: Option<ServerId>,

@@ -150,6 +150,9 @@ impl LearnerSync {
                 if is_ringkeeper && learner_last > Zxid::ZERO {
                     order.bytes_max = order.bytes_max.max(SHORT_STRETCH_BYTES);
                 }
+                if role.learners().resumes(link) {
+                    order.bytes_max = u64::MAX;
+                }
                 self.read_stretch(
                     order,
                     cut.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),

@@ -15,7 +15,7 @@ use ringkeeper_state::session::Owner;
 use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
-use ringkeeper_zab::{Elected, Leader, LeaderEffect, MasterEffect};
+use ringkeeper_zab::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect};
 
 use super::Member;
 use super::clients::expiry::Expiry;
@@ -49,12 +49,14 @@ impl Member {
             last: cx.core.storage.durable().expect("nobody votes for a server that has not said what is on its disk"),
             has_oracle: settings.election.has_oracle,
         };
-        let (views, limits) = (self.views(), settings.learner_limits());
+        let (views, limits) =
+            (self.views(), LearnerLimits { backlog_bytes_max: self.backlog_bytes_max, ..settings.learner_limits() });
         let mut leader = cx.steps.leader(|out| Leader::new(elected, views, limits, cx.now.mono, out));
         leader.set_peers(self.peers.clone());
         leader.learners_mut().set_identity(self.identity());
         self.role = Role::Leading(Box::new(leader));
         self.epoch_change.on_term_begun();
+        self.priority.is_waived = false;
         self.expiry = Expiry::default();
         cx.core.telemetry.proposal_sizes = Sizes::default();
     }

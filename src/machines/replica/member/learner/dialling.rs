@@ -11,7 +11,9 @@
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, SplitMix64};
+use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::sessions::{SendQueue, ToDriver};
 use ringkeeper_zab::{LinkIds, View};
 
 use crate::replica::member::election::LeaderChoice;
@@ -29,7 +31,7 @@ const MASTER_WAIT_MS: u64 = 1_200;
 /// A leader that has been silent for so long is probed.
 pub const PROBE_EVERY_MS: u64 = 200;
 
-/// The leader is left after so many probes, and one more for each failed attempt to follow.
+/// The leader is suspected after so many probes, and one more for each failed attempt to follow.
 const PROBES: usize = 4;
 
 /// What a learner keeps from one link to the next.
@@ -149,6 +151,8 @@ pub struct LeaderConnection {
     choice: LeaderChoice,
     unanswered_probes: usize,
     next_probe: Instant,
+    /// The requests of clients, once the leader has shown that it is a ringkeeper.
+    requests: Option<SendQueue>,
 }
 
 /// What a learner does about its leader's silence.
@@ -161,7 +165,14 @@ pub enum Probe {
 impl LeaderConnection {
     pub fn new(dialling: Dialling, choice: LeaderChoice) -> LeaderConnection {
         // The link gets its number with the first attempt.
-        LeaderConnection { link: LinkId(0), dialling, choice, unanswered_probes: 0, next_probe: Instant::default() }
+        LeaderConnection {
+            link: LinkId(0),
+            dialling,
+            choice,
+            unanswered_probes: 0,
+            next_probe: Instant::default(),
+            requests: None,
+        }
     }
 
     pub fn is_appointed(&self) -> bool {
@@ -190,8 +201,24 @@ impl LeaderConnection {
         self.dialling.tries = 0;
     }
 
-    pub fn send(&self, bytes: Bytes, out: &mut Effects) {
-        out.peer.push(PeerEffect::Send { link: self.link, bytes });
+    /// From now on acknowledgements and reports overtake the requests of clients.
+    pub fn queue_requests(&mut self, backlog_bytes_max: usize) {
+        self.requests.get_or_insert_with(|| SendQueue::new(backlog_bytes_max));
+    }
+
+    pub fn send(&mut self, bytes: Bytes, out: &mut Effects) {
+        match self.requests.as_mut().filter(|_| is_of_a_client(&bytes)) {
+            Some(queue) => {
+                if !queue.push(bytes, Instant::default(), effects_of(self.link, out)) {
+                    queue.flush(effects_of(self.link, out)); // The driver ends a link for which so much waits.
+                }
+            }
+            None => out.peer.push(PeerEffect::Send { link: self.link, bytes }),
+        }
+    }
+
+    pub fn on_drained(&mut self, out: &mut Effects) {
+        self.requests.iter_mut().for_each(|queue| queue.on_drained(effects_of(self.link, out)));
     }
 
     pub fn on_leader_alive(&mut self) {
@@ -213,6 +240,20 @@ impl LeaderConnection {
     /// Whether the leader has had time for a probe, and has not answered it.
     pub fn has_missed_a_probe(&self) -> bool {
         self.unanswered_probes > 1
+    }
+}
+
+/// A write, a `sync` or a handshake. A request for a lease is a REVALIDATE of the session 0.
+fn is_of_a_client(packet: &[u8]) -> bool {
+    const DATA_AT: usize = 16;
+    let is = |kind: PacketKind| packet.starts_with(&kind.code().to_be_bytes());
+    is(PacketKind::Request) || is(PacketKind::Revalidate) && !packet[DATA_AT..].starts_with(&[0; 8])
+}
+
+fn effects_of(link: LinkId, out: &mut Effects) -> impl FnMut(ToDriver) {
+    move |order| match order {
+        ToDriver::Send(bytes) => out.peer.push(PeerEffect::Send { link, bytes }),
+        ToDriver::TellDrained => out.peer.push(PeerEffect::TellDrained { link }),
     }
 }
 

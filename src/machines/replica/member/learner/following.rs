@@ -19,16 +19,18 @@ use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
 use super::dialling::{LeaderConnection, PROBE_EVERY_MS, Probe};
 use super::rejoin::Rejoin;
+use super::suspicion::Suspicion;
 use super::sync::Synchronization;
+use crate::replica::EnsembleSettings;
 use crate::replica::member::clients::leases::LeaseRequests;
 use crate::replica::member::events::Context;
-use crate::replica::{EnsembleSettings, Reload};
 
 /// Lives on: the replication core of a learner.
 pub struct Following {
     pub learner: Learner,
     pub connection: LeaderConnection,
     pub sync: Synchronization,
+    pub suspicion: Suspicion,
     pub rejoin: Option<Rejoin>,
     pub lease_requests: LeaseRequests,
     /// A request for a lease has been answered, which shows what kind the leader is of.
@@ -56,6 +58,7 @@ impl Following {
             learner,
             connection,
             sync: Synchronization::default(),
+            suspicion: Suspicion::default(),
             rejoin: None,
             lease_requests: LeaseRequests::default(),
             has_lease: false,
@@ -121,17 +124,6 @@ impl Following {
     /// with the last link does not come again.
     pub fn keep_lineage(&mut self, last: Zxid) {
         self.committed = last;
-    }
-
-    /// TRUNC: everything above `to` has to go. Memory is read again from disk up to there.
-    pub fn truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
-        let core = &mut cx.core;
-        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.zxids.proposed, "synchronizing: cutting what was never committed");
-        if to != core.storage.journal.last_durable() || to != core.zxids.proposed {
-            return core.storage.request_reload(Reload::Through(to), cx.out);
-        }
-        self.keep_lineage(to);
-        cx.steps.learner(|out| self.learner.on_truncated(cx.now.mono, out));
     }
 
     /// Returns the last zxid that the leader has called committed.

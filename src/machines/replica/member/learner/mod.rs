@@ -3,17 +3,19 @@
 //!
 //! Until UPTODATE clients are shown nothing: what a leader calls committed is so only once a quorum follows it.
 //!
-//! TRUNC and SNAP change the past. The new state is kept in memory alone until NEWLEADER; then it becomes a snapshot
+//! `cut.rs` has TRUNC. After SNAP the new state is kept in memory alone until NEWLEADER; then it becomes a snapshot
 //! with a journal of its own, published by one rename (`core/lineage.rs`). A link that breaks before that leaves the disk
 //! as it was, and memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
 //!
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
+mod cut;
 pub mod dialling;
 pub mod following;
 pub mod forwarding;
 mod matching;
 mod rejoin;
+mod suspicion;
 pub mod sync;
 
 use std::net::IpAddr;
@@ -61,9 +63,11 @@ impl Member {
         let limits = (settings.init_ms(), settings.sync_ms());
         let mut learner = Learner::new(settings.me, server, settings.observer, summary, limits, RECORD_BYTES_MAX, now);
         learner.stamp = Stamp { identity: self.identity(), disputed };
+        learner.set_timeout(settings.sync_ms());
         learner.holds_clients = self.hold.is_some();
         let connection = LeaderConnection::new(dialling, choice);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
+        self.role.following().lease_requests.priority = self.priority.claimed();
         if is_new_master && self.epoch_change.is_planned() {
             self.disconnect_all(cx); // The leader expects these clients' requests through the old master.
         }
@@ -111,18 +115,13 @@ impl Member {
                 following.sync.on_new_leader(&mut following.learner, cx);
             }
             LearnerEffect::Live { epoch } => self.on_up_to_date(Epoch(epoch), cx),
-            LearnerEffect::Ping { zxid } => self.role.following().on_ping(zxid, &self.settings, cx),
+            LearnerEffect::Ping { zxid } => self.on_ping(zxid, cx),
             LearnerEffect::Announced { epoch, successor } => self.on_announced(Epoch(epoch), successor, cx),
             LearnerEffect::Revalidated { session: SessionId::NONE, .. } => self.on_lease_granted(cx),
             LearnerEffect::Revalidated { session, valid } => self.on_revalidated(Revalidated { session, valid }, cx),
             LearnerEffect::Synced => self.on_synced(cx),
-            LearnerEffect::Leave { why, is_silent } => {
-                if is_silent {
-                    self.false_alarms.on_left(self.role.following().leader(), cx.now.mono);
-                    self.voting.on_leader_silent(cx);
-                }
-                self.lose_leader(&why, cx);
-            }
+            LearnerEffect::Leave { why, is_silent: true } => self.leave_silent_leader(&why, cx),
+            LearnerEffect::Leave { why, .. } => self.lose_leader(&why, cx),
         }
     }
 
@@ -164,24 +163,40 @@ impl Member {
     pub(super) fn tick_following(&mut self, cx: &mut Context<'_>) {
         let following = self.role.following();
         following.connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
-        following.learner.set_timeout(self.false_alarms.timeout_ms());
         following.tick(cx);
         self.request_lease_when_due(cx);
         let is_apache = self.peers.has_met_plain_zab && self.leader_ability() == Ability::PlainZab;
         let following = self.role.following();
         let server = following.leader();
         let more_probes = self.dialler.failed_attempts()
-            + (self.false_alarms.configured_ms.saturating_sub(LEADER_TIMEOUT_MS) / PROBE_EVERY_MS) as usize;
-        match following.probe(is_apache, more_probes, &self.settings, cx.now.mono) {
+            + ((self.false_alarms.configured_ms.saturating_sub(LEADER_TIMEOUT_MS) + self.voting.mesh().distance_ms())
+                / PROBE_EVERY_MS) as usize;
+        let probe = following.probe(is_apache, more_probes, &self.settings, cx.now.mono);
+        let is_overdue = match probe {
+            Probe::GiveUp => following.learner.is_transferring(),
+            _ => following.is_live() && following.learner.is_overdue(self.false_alarms.timeout_ms(), cx.now.mono),
+        };
+        if is_overdue {
+            return self.suspect_leader(cx);
+        }
+        following.suspicion.end();
+        match probe {
             Probe::Wait => self.heal_when_spared(cx),
             Probe::Ask => self.voting.notify(server, &self.voting.election().question(), &self.settings, cx),
-            Probe::GiveUp => {
-                if server == self.voting.leader() {
-                    self.voting.on_leader_silent(cx);
-                }
-                self.lose_leader("the leader does not answer", cx);
-            }
+            Probe::GiveUp => self.leave_silent_leader("the leader does not answer", cx),
         }
+    }
+
+    fn on_ping(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
+        if self.settings.observer || zxid <= cx.core.zxids.proposed.max(cx.core.zxids.committed) {
+            self.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
+        }
+        let following = self.role.following();
+        following.suspicion.end();
+        if following.learner.leader_ability() > Ability::PlainZab {
+            following.connection.queue_requests(self.backlog_bytes_max);
+        }
+        following.on_ping(zxid, &self.settings, cx);
     }
 
     /// If the tree has differed from that of Apache's leader for long, takes its snapshot, but only while the other voters
@@ -266,15 +281,9 @@ impl Member {
             },
             Reload::Through(_) => match state {
                 Ok(state) => {
-                    if self.hold.is_some() && self.cut.is_none() && mark("clients stay through a cut") {
-                        self.cut_under_clients(state, cx);
-                    } else {
-                        cx.core.replace(state, cx.out);
-                        self.on_lineage_replaced(cx);
-                    }
-                    if let Role::Following(following) = &mut self.role {
-                        cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
-                    }
+                    cx.core.replace(state, cx.out);
+                    self.on_lineage_replaced(cx);
+                    self.cut_journal(cx);
                 }
                 Err(why) => {
                     // Not a zxid of ours: only a snapshot can bring the lineages together (spec: quorum 25, T-9,
@@ -301,6 +310,7 @@ impl Member {
     /// The core has another state: the member and the shards go on from it.
     pub(super) fn forget_lineage(&mut self, cx: &mut Context<'_>) {
         self.voting.on_tree_replaced();
+        cx.core.tree.checkpoint(cx.core.zxids.proposed);
         self.read_view(cx.core, cx.now, cx.out);
         self.learner_sync.restart(cx.core.zxids.proposed);
         cx.core.reset_shards(cx.out);

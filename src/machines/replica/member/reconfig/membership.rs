@@ -164,6 +164,7 @@ impl Membership {
         if let Err(error) = core.tree.apply(&header, &set, &mut changes) {
             tracing::warn!(code = "RK3205", error = error.code(), "there is no znode for the list of members");
         }
+        core.tree.extend_checkpoint();
         changes
     }
 

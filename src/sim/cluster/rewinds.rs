@@ -1,0 +1,60 @@
+//! The driver's part in a rewind of the journal. Each block is a step, so a member may stop between any two.
+
+use ringkeeper_machines::replica::{RewindOrder, Rewound};
+use ringkeeper_state::journal::Rewind;
+
+use super::Sabotage;
+use super::machine::{Machine, MemberMedia};
+use super::world::{Cluster, MemberEvent};
+use crate::failure::Failure;
+
+#[derive(Clone, Debug)]
+pub struct RewindUnderWay {
+    order: RewindOrder,
+    plan: Result<Rewind, String>,
+    written: usize,
+}
+
+impl<M: Machine> Cluster<M> {
+    pub(super) fn take_rewind(&mut self, member: usize) {
+        let (latency, keeps) =
+            (self.plan.disk_delay_us + self.stall_left(member), self.is_sabotaged(Sabotage::KeepsTruncated));
+        let this = &mut self.members[member];
+        let Some(order) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_rewind()) else { return };
+        let plan = if keeps {
+            Err("sabotage".into())
+        } else {
+            order.plan(&MemberMedia { disk: &this.disk, epochs: &this.epochs })
+        };
+        if plan.is_ok() {
+            (this.file_faults.note, this.epochs.notes) = (Some(order.note), [Some(order.note); 2]);
+            this.durable = order.to.0;
+        }
+        self.note(|| format!("member {member}: rewinds its journal to {}", order.to));
+        self.schedule_for_member(
+            member,
+            latency,
+            MemberEvent::Rewinds(Box::new(RewindUnderWay { order, plan, written: 0 })),
+        );
+    }
+
+    pub(super) fn continue_rewind(&mut self, member: usize, mut it: Box<RewindUnderWay>) -> Result<(), Failure> {
+        let this = &mut self.members[member];
+        if let Some((offset, block)) = it.plan.as_ref().ok().and_then(|plan| plan.writes().nth(it.written)) {
+            this.disk.overwrite(it.order.note.segment, offset, block);
+            this.count_effect();
+            it.written += 1;
+            let latency = self.disk_latency(member);
+            self.schedule_for_member(member, latency, MemberEvent::Rewinds(it));
+            return Ok(());
+        }
+        if it.plan.is_ok() {
+            this.logged = it.order.to.0;
+        }
+        let outcome = it.plan.map_or_else(Rewound::Refused, |plan| Rewound::Done(plan.end));
+        self.replica_turn(member, |machine, now, out| {
+            machine.replica().expect("it has ordered the rewind").on_rewound(outcome, now, out);
+            machine.on_turn_end(now, out);
+        })
+    }
+}

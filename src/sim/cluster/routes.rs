@@ -1,0 +1,45 @@
+//! Long and thin links between members, and names that cannot be looked up.
+
+use super::machine::Machine;
+use super::world::Cluster;
+use crate::rng::Rng;
+
+/// One direction between two members. Each of their wires has the whole bandwidth.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Route {
+    pub delay_us: u64,
+    pub bytes_per_ms: Option<u64>,
+    /// A dial takes two more round trips.
+    pub has_tls: bool,
+    /// How many of a thousand dials fail for want of an address.
+    pub failing_lookups: u64,
+}
+
+impl Route {
+    /// Until the called member has the connection.
+    pub fn dial_us(&self) -> u64 {
+        self.delay_us * if self.has_tls { 5 } else { 1 }
+    }
+}
+
+impl<M: Machine> Cluster<M> {
+    /// In every fourth run, the links have round trips of up to 300 ms until `end`.
+    pub(super) fn draw_routes(&mut self, end: u64) {
+        let mut rng = Rng::new(self.options.seed).fork().fork().fork();
+        if self.plan.is_standalone() || !M::SPEAKS_ZAB || self.options.sabotage.is_some() || !rng.chance(250) {
+            return;
+        }
+        let (count, has_tls, longest_us) = (self.members.len(), rng.chance(500), *rng.pick(&[10_000, 40_000, 150_000]));
+        for (a, b) in (0..count).flat_map(|a| (0..a).map(move |b| (a, b))) {
+            let route = Route {
+                delay_us: if rng.chance(600) { rng.below(longest_us) } else { 0 },
+                bytes_per_ms: rng.chance(300).then(|| rng.between(30, 1_000)),
+                has_tls,
+                failing_lookups: *rng.pick(&[0, 0, 0, 500]),
+            };
+            self.note(|| format!("between the members {a} and {b}: {route:?}"));
+            self.network.routes.extend([((a, b), route), ((b, a), route)]);
+        }
+        self.expiry.fault_until(end + 1_000_000);
+    }
+}

@@ -1,0 +1,78 @@
+//! Partial partitions: if some voter reaches a quorum, the ensemble commits (invariant 67).
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::failure::broken;
+
+/// The pairs of voters that reach each other.
+type Graph = BTreeSet<(usize, usize)>;
+
+fn pairs(voters: usize) -> Vec<(usize, usize)> {
+    (0..voters).flat_map(|b| (0..b).map(move |a| (a, b))).collect()
+}
+
+fn reaches_quorum(graph: &Graph, voter: usize, voters: usize) -> bool {
+    graph.iter().filter(|(a, b)| *a == voter || *b == voter).count() >= voters / 2
+}
+
+fn must_commit_on(graph: &Graph, s: &mut Script) -> Step {
+    let voters = s.members.len();
+    pairs(voters).into_iter().filter(|pair| !graph.contains(pair)).for_each(|(a, b)| s.part(a, b));
+    s.within(10_000, 67, |s| {
+        s.until("a voter with a quorum leads", |s| {
+            let [leader] = s.roles();
+            reaches_quorum(graph, leader, voters) && s.serves(leader)
+        })?;
+        s.connect_to(s.roles::<1>()[0])?;
+        s.write(b"commits")
+    })?;
+    let epoch = s.epoch();
+    s.wait(12_000)?;
+    s.write(b"still commits")?;
+    let [leader] = s.roles();
+    let left_out = (0..voters).find(|it| graph.contains(&(leader.min(*it), leader.max(*it))) && !s.serves(*it));
+    if s.epoch() != epoch || left_out.is_some() {
+        return Err(broken!([67], "epoch {} follows {epoch}; left out: {left_out:?}", s.epoch()));
+    }
+    Ok(())
+}
+
+/// Ids decide elections, so no two graphs are alike by symmetry.
+#[test]
+fn every_graph_of_three_and_five_voters() {
+    for (voters, workable) in [(3, 4 + 3), (5, 998)] {
+        let (plan, pairs) = (Plan { votes: vec![true; voters], ..calm() }, pairs(voters));
+        let graph =
+            |bits: u64| Graph::from_iter((0..).zip(&pairs).filter(|(at, _)| bits >> at & 1 == 1).map(|it| *it.1));
+        let graphs =
+            (0..1 << pairs.len()).map(graph).filter(|it| (0..voters).any(|voter| reaches_quorum(it, voter, voters)));
+        assert_eq!(graphs.clone().count(), workable);
+        for (seed, graph) in (0..).zip(graphs) {
+            let story = |s: &mut Script| must_commit_on(&graph, s).map_err(|why| why.context(format!("{graph:?}")));
+            must_hold(play(seed, &plan, &story));
+        }
+    }
+}
+
+#[test]
+fn only_the_lowest_id_reaches_the_others() {
+    let (plan, star) = (Plan { votes: vec![true; 5], ..calm() }, Graph::from_iter((1..5).map(|leaf| (0, leaf))));
+    for mark in ["a candidate without a quorum withdraws", "a leader is followed on its word"] {
+        scenario(&plan, mark, Invariant(67), |s| must_commit_on(&star, s));
+    }
+}
+
+/// The voter with the longest log reaches one other voter, and no quorum.
+#[test]
+fn a_half_cut_voter_is_ahead() {
+    let plan = Plan { votes: vec![true; 5], ..calm() };
+    scenario(&plan, "a candidate without a quorum withdraws", Invariant(67), |s| {
+        s.let_lead(4)?;
+        s.connect_to(4)?;
+        (0..3).for_each(|other| s.part(4, other));
+        s.submit(script::set(b"has no quorum"));
+        s.wait(20)?;
+        must_commit_on(&[(0, 1), (0, 2), (1, 2), (2, 3)].into(), s)
+    });
+}

@@ -1,0 +1,242 @@
+//! The rules of `zab/links.md`, on long, thin and lossy links.
+
+use ringkeeper_wire::base::{Acl, Id, Perms};
+
+use super::script::{CLIENT, set};
+use super::*;
+use crate::client::ClientState;
+use crate::failure::broken;
+use crate::protocol::Op;
+
+const VALUE: [u8; 4_000] = [7; 4_000];
+
+fn wide() -> Plan {
+    Plan { segment_bytes: 4 << 20, backlog_bytes_max: Some(4 << 20), ..calm() }
+}
+
+fn must_be(is_so: bool, invariant: u8, what: &str) -> Step {
+    if is_so { Ok(()) } else { Err(broken!([invariant], "it is not so that {what}")) }
+}
+
+/// The other client connects, and writes so many values, one every `pause_ms`.
+fn write_beside(s: &mut Script, member: usize, count: usize, pause_ms: u64) -> Step {
+    if s.clients[0].state == ClientState::Down {
+        s.dial_member(0, member, 40_000)?;
+        s.until("the writer is connected", |s| s.clients[0].state == ClientState::Up)?;
+    }
+    (0..count).try_for_each(|_| {
+        s.ask(0, vec![set(&VALUE)]);
+        s.wait(pause_ms)
+    })
+}
+
+/// The client is answered at once, for so long.
+fn must_be_served(s: &mut Script, seconds: u64) -> Step {
+    (0..2 * seconds).try_for_each(|_| s.within(100, 62, |s| s.request(Op::Ping)).and_then(|()| s.wait(500)))
+}
+
+/// Returns a follower that lacks 400 kB, and gets a snapshot at 100 kB/s.
+fn begin_transfer(s: &mut Script) -> Step<usize> {
+    let [leader, _, far] = s.roles();
+    s.stop(far);
+    s.connect_to(leader)?;
+    for number in 0..100 {
+        let (path, acl) = (format!("/{number}"), Some(vec![Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }]));
+        s.request(Op::Create { code: 1, path, data: Some(VALUE.into()), acl, flags: 0, ttl: 0 })?;
+    }
+    s.wait(1_000)?;
+    s.place(far, 40, Some(100));
+    s.boot(far)?;
+    s.until("the transfer begins", |s| s.members[far].snapshots_received == 1).map(|()| far)
+}
+
+#[test]
+fn a_far_learner_misses_its_leader_for_a_moment() {
+    for at in [2, 3] {
+        let plan = Plan { votes: vec![true, true, true, false], ..calm() };
+        scenario(&plan, "a suspicion destroys nothing", Invariant(62), |s| {
+            let far = s.roles::<4>()[at];
+            s.connect_for(far, 10_000)?;
+            s.place(far, 250, None);
+            s.wait(1_000)?;
+            s.isolate(far);
+            s.wait(1_200)?;
+            s.heal_at_once();
+            s.within(400, 62, |s| s.write(b"on the same link"))
+        });
+    }
+}
+
+#[test]
+fn a_transfer_stands_still_for_a_while() {
+    scenario(&Plan { commit_log_count: 5, ..wide() }, "a suspicion destroys nothing", Invariant(68), |s| {
+        let far = begin_transfer(s)?;
+        s.wait(1_000)?;
+        s.isolate(far);
+        s.wait(4_000)?;
+        s.heal();
+        s.settle()?;
+        must_be(s.members[far].snapshots_received == 1, 68, "one snapshot is enough")
+    });
+}
+
+#[test]
+fn writes_take_half_of_a_new_members_link() {
+    let plan = Plan { commit_log_count: 5, backlog_bytes_max: Some(100_000), ..wide() };
+    scenario(&plan, "a synchronization is cut short", Invariant(68), |s| {
+        let far = begin_transfer(s)?;
+        for _ in 0..300 {
+            write_beside(s, s.roles::<1>()[0], usize::from(!s.serves(far)), 80)?;
+        }
+        must_be(s.serves(far) && s.members[far].snapshots_received == 1, 68, "one snapshot is enough")
+    });
+}
+
+#[test]
+fn a_firewall_forgets_the_link_to_the_leader() {
+    scenario(&calm(), "a dead link to a live leader is replaced", Invariant(62), |s| {
+        let [_, follower] = s.roles();
+        s.connect_to(follower)?;
+        s.wait(1_000)?;
+        for (wire, _) in s.network.of_member(follower) {
+            (0..2).for_each(|side| s.kill_end(wire, side));
+        }
+        s.within(3_000, 62, |s| s.write(b"on a new link"))
+    });
+}
+
+#[test]
+fn the_leader_dies_and_each_dial_takes_long() {
+    scenario(&calm(), "a slow dial goes on", Invariant(40), |s| {
+        let [leader, next, far] = s.roles();
+        s.connect_to(next)?;
+        s.wait(500)?;
+        s.place(far, 200, None);
+        s.inject_lasting_fault(leader, crate::cluster::lasting_faults::LastingFault::DiesUnheard);
+        s.within(5_000, 40, |s| s.write(b"needs the far voter"))
+    });
+}
+
+#[test]
+fn a_burst_of_writes_fills_a_thin_link() {
+    // Towards the far member, away from it, and towards the whole quorum.
+    for (thin, writer, home) in [(2, 0, 2), (2, 2, 2), (0, 0, 0)] {
+        scenario(&wide(), "proofs of life overtake", Invariant(62), |s| {
+            let members: [usize; 3] = s.roles();
+            s.connect_for(members[home], 4_000)?;
+            s.place(members[thin], 20, Some(100));
+            write_beside(s, members[writer], 120, 1)?;
+            must_be_served(s, 7)
+        });
+    }
+}
+
+#[test]
+fn a_session_ends_while_its_member_is_far_behind() {
+    scenario(&wide(), "a lease names the expiries that it overtakes", Invariant(49), |s| {
+        let [leader, _, far] = s.roles();
+        s.connect_for(far, 4_000)?;
+        s.place(far, 20, Some(100));
+        write_beside(s, leader, 200, 1)?;
+        s.end_session_of(CLIENT, leader)?;
+        s.wait(500)?;
+        must_be(s.clients[CLIENT].state != ClientState::Up, 49, "the client is disconnected")
+    });
+}
+
+#[test]
+fn an_observer_falls_behind_for_good() {
+    let plan = Plan { votes: vec![true, true, true, false], ..wide() };
+    scenario(&plan, "a learner that is far behind gets no lease", Invariant(38), |s| {
+        s.connect_for(3, 4_000)?;
+        s.place(3, 20, Some(30));
+        write_beside(s, s.roles::<1>()[0], 150, 1)?;
+        must_be_served(s, 9)?;
+        must_be(must_be_served(s, 4).is_err(), 38, "stale reads end")
+    });
+}
+
+#[test]
+fn the_voter_with_the_highest_id_is_far_away() {
+    scenario(&calm(), "a near successor is preferred", Invariant(69), |s| {
+        s.let_lead(0)?;
+        s.place(2, 80, None);
+        s.wait(3_000)?;
+        s.hand_over(0, None)??;
+        s.wait(2_000)?;
+        must_be(s.roles() == [1], 69, "the near voter leads")
+    });
+}
+
+#[test]
+fn the_preferred_voter_restarts_and_is_then_relieved() {
+    scenario(&Plan { preferred: Some(0), ..calm() }, "leadership returns by priority", Invariant(69), |s| {
+        s.wait(11_000)?;
+        must_be(s.roles() == [0], 69, "the preferred voter leads")?;
+        s.stop(0);
+        s.wait(1_000)?;
+        let epoch = s.epoch();
+        for _ in 0..5 {
+            s.boot(0)?;
+            s.wait(6_000)?;
+            s.stop(0);
+        }
+        s.boot(0)?;
+        s.wait(60_000)?;
+        must_be(s.roles() == [0] && s.epoch() == epoch.next(), 69, "leadership has returned once")?;
+        s.let_lead(1)?;
+        s.wait(60_000)?;
+        must_be(s.roles() == [1], 69, "the operator's choice stands")
+    });
+}
+
+#[test]
+fn a_client_dies_while_its_writes_wait_for_a_thin_link() {
+    scenario(&wide(), "a link's queue is part of the link", Invariant(66), |s| {
+        let [_, far] = s.roles();
+        s.place(far, 20, Some(100));
+        write_beside(s, far, 20, 1)?;
+        s.leave(0);
+        s.wait(2_000)
+    });
+}
+
+/// Returns a leader that has been cut off with several batches of proposals, and replaced.
+fn depose_with_proposals(s: &mut Script) -> Step<usize> {
+    let [leader] = s.roles();
+    s.connect_for(leader, 10_000)?;
+    write_beside(s, leader, 1, 500)?;
+    s.isolate(leader);
+    write_beside(s, leader, 5, 20)?;
+    s.wait(2_000)?;
+    s.heal_at_once();
+    Ok(leader)
+}
+
+#[test]
+fn a_deposed_leader_neither_reads_nor_writes_its_tree() {
+    for mark in ["proposals are undone in memory", "the journal is rewound"] {
+        scenario(&wide(), mark, Invariant(70), |s| {
+            let (deposed, snapshots) = (depose_with_proposals(s)?, s.summary.snapshots);
+            s.within(500, 70, |s| s.write(b"on the same connection"))?;
+            must_be(s.liveness.reloads.is_empty() && s.summary.snapshots == snapshots, 70, "the cut is cheap")?;
+            s.restart(deposed)?;
+            s.settle()?;
+            s.question_the_past()
+        });
+    }
+}
+
+#[test]
+fn a_member_stops_in_the_middle_of_a_rewind() {
+    for mark in ["the note is lowered first", "the newest batch is erased first"] {
+        scenario(&wide(), mark, Invariant(70), |s| {
+            let deposed = depose_with_proposals(s)?;
+            s.slow_down_all_disks(10);
+            s.until_mark("the journal is rewound")?;
+            s.wait(35)?;
+            s.within(2_000, 70, |s| s.restart(deposed).and_then(|()| s.settle()))?;
+            must_be(s.members[deposed].snapshots_received == 0, 70, "the journal is whole")
+        });
+    }
+}

@@ -1,0 +1,156 @@
+//! Takes uncommitted records off the end of the journal, in place and within its current segment.
+//!
+//! The headers of the last batches are erased one by one, newest first, so a crash at any point leaves a whole journal.
+//! A batch that straddles the new end gets a shorter header, which changes one sector. The caller first notes the new
+//! end in `has-journal`, so a disk that garbles that block is found damaged, and not taken for a torn write.
+
+use ringkeeper_wire::base::{Zxid, limits};
+use ringkeeper_wire::marks::mark;
+
+use super::batch::{BatchPlace, HEADER_BYTES, OpenBatch};
+use super::{BatchId, Journal, ReadSegment, SegmentId, Walk, Walked};
+
+#[derive(Clone, Debug)]
+pub struct Rewind {
+    erased: Vec<u64>,
+    shortened: Option<(u64, Vec<u8>)>,
+    pub end: JournalEnd,
+}
+
+/// The journal's last batch after a [`Rewind`].
+#[derive(Clone, Copy, Debug)]
+pub struct JournalEnd {
+    zxid: Zxid,
+    batch: BatchId,
+    header_crc: u32,
+    next_offset: u64,
+}
+
+impl Rewind {
+    /// Reads the segment, whose last batch is `last`. Errors: it cannot be read so far, or `to` is not in it.
+    pub fn plan(
+        journal: u64,
+        (segment, last): (SegmentId, BatchId),
+        to: Zxid,
+        read: &mut ReadSegment<'_>,
+    ) -> Result<Rewind, String> {
+        let mut walk = Walk::new(journal, vec![segment]);
+        let (mut erased, mut shortened, mut end, mut offset, mut seen) = (Vec::new(), None, None, 0, None);
+        while let Some(batch) = walk.next(read)? {
+            let next_offset = offset + batch.disk_bytes() as u64;
+            let whole =
+                JournalEnd { zxid: to, batch: batch.number(), header_crc: batch.header.header_crc.get(), next_offset };
+            if batch.through() <= to {
+                end = (batch.through() == to).then_some(whole);
+            } else if batch.records().any(|(zxid, _)| zxid == to) {
+                let (block, header_crc, length) = shorten(&batch, to);
+                (shortened, end) =
+                    (Some((offset, block)), Some(JournalEnd { header_crc, next_offset: offset + length, ..whole }));
+            } else {
+                erased.push(offset);
+            }
+            (offset, seen) = (next_offset, Some(batch.number()));
+        }
+        if mark("the newest batch is erased first") {
+            erased.reverse();
+        }
+        match end {
+            _ if seen != Some(last) => Err(format!("{} cannot be read to its end", segment.file_name())),
+            Some(end) => Ok(Rewind { erased, shortened, end }),
+            None => Err(format!("{to} lies before {}", segment.file_name())),
+        }
+    }
+
+    /// Blocks with their offsets. Each must be durable before the next one is written.
+    pub fn writes(&self) -> impl Iterator<Item = (u64, &[u8])> {
+        let erased = self.erased.iter().map(|offset| (*offset, &[0; limits::BLOCK_BYTES][..]));
+        erased.chain(self.shortened.iter().map(|(offset, block)| (*offset, &block[..])))
+    }
+}
+
+/// The batch's first block with a header that ends at `to`, that header's checksum, and the batch's new length.
+fn shorten(batch: &Walked<'_>, to: Zxid) -> (Vec<u8>, u32, u64) {
+    let (header, mut kept) = (&batch.header, OpenBatch::new(Vec::new(), to));
+    for (zxid, record) in batch.records().take_while(|(zxid, _)| *zxid <= to) {
+        let _ = kept.push(zxid, usize::MAX, |bytes| bytes.extend_from_slice(record));
+    }
+    let sealed = kept.seal(&BatchPlace {
+        journal: header.journal.get(),
+        segment: header.segment(),
+        segment_bytes: header.segment_bytes.get(),
+        batch: header.batch(),
+        previous_crc: header.previous_crc.get(),
+    });
+    let block = [&sealed.bytes[..HEADER_BYTES], &batch.bytes[HEADER_BYTES..limits::BLOCK_BYTES]].concat();
+    (block, sealed.header_crc, sealed.bytes.len() as u64)
+}
+
+impl Journal {
+    /// The place of the last batch, unless a write is under way.
+    #[doc(hidden)]
+    pub fn last_batch(&self) -> Option<(SegmentId, BatchId)> {
+        Some((self.lineage.landed_in.filter(|_| !self.is_writing())?, self.lineage.last_batch))
+    }
+
+    /// The writes of a [`Rewind`] are durable.
+    #[doc(hidden)]
+    pub fn on_rewound(&mut self, end: JournalEnd) {
+        assert!(!self.is_writing() && !self.is_held(), "a journal is rewound while it is written");
+        let lineage = &mut self.lineage;
+        (lineage.last_batch, lineage.last_crc, lineage.is_sealed) = (end.batch, end.header_crc, false);
+        (lineage.last_appended, lineage.last_durable) = (end.zxid, end.zxid);
+        lineage.current.as_mut().expect("a batch has landed").offset = end.next_offset;
+        lineage.segments.back_mut().expect("a batch has landed").last_zxid = end.zxid;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Recovery;
+    use super::super::written::Written;
+    use super::*;
+
+    fn recovered(written: &Written) -> Result<Vec<i64>, String> {
+        let (mut recovery, mut found) = (Recovery::new(Zxid::ZERO, 1), Vec::new());
+        for (segment, file) in &written.files {
+            let replay = |zxid: Zxid, _: &[u8]| {
+                found.push(zxid.0);
+                Ok(())
+            };
+            recovery.segment(*segment, file, replay).map_err(|it| it.to_string())?;
+        }
+        Ok(found)
+    }
+
+    /// Twelve records in four batches are cut, with a start after each sector that is written.
+    fn rewind_to(to: i64) -> Result<(), String> {
+        let mut written = Written::behind(Zxid::ZERO, 256 << 10);
+        written.flush();
+        for zxid in 1..=12 {
+            written.append(zxid, 1_500);
+            (zxid % 3 == 0).then(|| written.flush());
+        }
+        let last = written.journal.last_batch().unwrap();
+        let rewind = Rewind::plan(written.journal.identity(), last, Zxid(to), &mut |segment, offset, length, into| {
+            *into = written.files[&segment].iter().skip(offset as usize).take(length).copied().collect();
+            Ok(())
+        })?;
+        for (offset, block) in rewind.writes() {
+            for (sector, bytes) in block.chunks(512).enumerate().rev() {
+                written.files.get_mut(&last.0).unwrap()[offset as usize + 512 * sector..][..512].copy_from_slice(bytes);
+                assert!(recovered(&written)?.starts_with(&Vec::from_iter(1..=to)));
+            }
+        }
+        written.journal.on_rewound(rewind.end);
+        written.append(1 << 32 | 1, 100);
+        written.flush();
+        assert_eq!(recovered(&written)?, Vec::from_iter((1..=to).chain([1 << 32 | 1])));
+        Ok(())
+    }
+
+    #[test]
+    fn a_crash_at_any_point_leaves_all_records_up_to_the_new_end() {
+        (1..12).for_each(|to| rewind_to(to).unwrap());
+        assert!(rewind_to(13).is_err());
+    }
+}
