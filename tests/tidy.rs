@@ -96,11 +96,10 @@ fn a_release_has_neither_the_simulator_nor_helpers_for_tests() {
     }
 }
 
-/// Installed from its package, a crate that a profile does not name would not be optimized at all.
+/// A crate that a profile for tests does not name would not be optimized at all.
 #[test]
 fn every_crate_has_the_workspaces_lints_and_a_level_in_each_profile() {
     let profiles = [
-        table("../Cargo.toml", "profile.release.package"),
         table("../Cargo.toml", "profile.checked.package"),
         table("../tests/runner/optimized.toml", "profile.checked.package"),
     ];
