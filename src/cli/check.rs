@@ -37,7 +37,16 @@ impl Findings {
     /// Checks everything but the directories.
     pub fn of(config: &Config, topology: &Topology) -> Findings {
         let mut found = Findings::default();
-        match ThreadPlan::new(topology, config) {
+        let on_host = |error| {
+            let host = Topology::of_host(topology.select(|_| true).as_slice(), &Machine);
+            let placed = host.and_then(|host| ThreadPlan::new(&host, config).ok()).ok_or(error)?;
+            found.facts.push(
+                "this shell lacks isolated CPUs that are named: start the server with them (CPUAffinity=, taskset)"
+                    .into(),
+            );
+            Ok::<_, ringkeeper_config::ConfigError>(placed)
+        };
+        match ThreadPlan::new(topology, config).or_else(on_host) {
             Ok(placed) => found.facts.extend(placed_lines(&placed)),
             Err(error) => found.errors.push(error.to_string()),
         }

@@ -30,12 +30,28 @@ pub struct HelperCpus {
 impl ThreadPlan {
     /// Errors: as [`placement`](super::placement()), also for the CPUs of the helpers.
     pub fn new(topology: &Topology, config: &Config) -> Result<ThreadPlan, ConfigError> {
+        ThreadPlan::on_all(&usable(topology, config), config)
+    }
+
+    /// As [`ThreadPlan::new`], but prefers isolated CPUs, named or not.
+    pub fn on_all(topology: &Topology, config: &Config) -> Result<ThreadPlan, ConfigError> {
         let mask = topology.select(|_| true);
         check_cpus(mask.as_slice(), &config.cores)?;
         check_helper_cpus(&mask, config)?;
         let executors = executors(topology, config)?;
         Ok(ThreadPlan { helpers: HelperCpus::beside(&executors, topology, config), executors })
     }
+}
+
+/// Isolated CPUs may be reserved for another program. They count only if a setting names them, or there are no others.
+pub fn usable(topology: &Topology, config: &Config) -> Topology {
+    let sets = [named(config, JOURNAL_KEY), named(config, BACKGROUND_KEY), config.cores.shard_cpus.clone()];
+    let is_named = |cpu| config.cores.replication_cpu == Some(cpu) || sets.iter().flatten().any(|it| it.contains(cpu));
+    let mut usable = topology.clone();
+    if topology.cpus.iter().any(|cpu| !cpu.is_isolated) {
+        usable.cpus.retain(|cpu| !cpu.is_isolated || is_named(cpu.number));
+    }
+    usable
 }
 
 /// Whether a setting names any CPU.

@@ -49,6 +49,14 @@ impl Topology {
         }
     }
 
+    /// The whole host, if `mask` lacks only isolated CPUs, as a shell's does. `None`: it was confined on purpose.
+    pub fn of_host(mask: &[usize], outside: &dyn Outside) -> Option<Topology> {
+        let [online, isolated] =
+            ["online", "isolated"].map(|it| listed(outside, &format!("/sys/devices/system/cpu/{it}")));
+        let has_all = online.as_slice().iter().all(|cpu| mask.contains(cpu) || isolated.contains(*cpu));
+        has_all.then(|| Topology::read(&[mask, online.as_slice()].concat(), outside))
+    }
+
     pub fn get(&self, number: usize) -> Option<Cpu> {
         self.cpus.iter().copied().find(|cpu| cpu.number == number)
     }

@@ -2,6 +2,7 @@
 //!
 //! Does not know: what is in a snapshot or a segment.
 
+#[allow(unsafe_code)]
 pub mod affinity;
 pub mod cached_file;
 pub mod clock;

@@ -65,3 +65,11 @@ def test_tune_names_what_it_cannot_use(tmp_path):
                               ([cfg, "--interface", "../x"], 1, 'no interface "../x"')]:
         done = subprocess.run([servers.ringkeeper_binary(), "tune", *words], capture_output=True, text=True)
         assert done.returncode == code and said in done.stderr, done
+
+
+def test_a_thread_that_has_lost_its_cpu_gets_it_back(ensemble):
+    server = ensemble(1, settings=f"ringkeeper.pin=true\nringkeeper.replicationCpu={LAST}\n")[1]
+    tasks = Path(f"/proc/{server.process.pid}/task").iterdir()
+    replica = next(int(task.name) for task in tasks if (task / "comm").read_text().startswith("replica"))
+    os.sched_setaffinity(replica, {FIRST, LAST})
+    wait_for("it is bound again", lambda: os.sched_getaffinity(replica) == {LAST}, 20)

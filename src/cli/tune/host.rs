@@ -48,6 +48,16 @@ fn names(folder: &Path) -> Vec<String> {
     BTreeSet::from_iter(entries.filter_map(|entry| entry.file_name().into_string().ok())).into_iter().collect()
 }
 
+/// The folders of the physical devices below this one.
+fn carriers(link: &Path) -> BTreeSet<PathBuf> {
+    let Ok(folder) = link.canonicalize() else { return BTreeSet::new() };
+    let lower = names(&folder).into_iter().filter(|it| it.starts_with("lower_"));
+    let slaves = names(&folder.join("slaves")).into_iter().map(|it| format!("slaves/{it}"));
+    let below = lower.chain(slaves).chain(folder.join("partition").exists().then(|| "..".into()));
+    let found = BTreeSet::from_iter(below.flat_map(|it| carriers(&folder.join(it))));
+    if found.is_empty() { [folder].into() } else { found }
+}
+
 /// A network card or a disk.
 pub struct Device {
     pub name: String,
@@ -57,15 +67,18 @@ pub struct Device {
 }
 
 impl Device {
-    /// A partition, a volume, a bond or a VLAN stands for the first device that carries it.
+    /// All devices that carry a partition, a volume, a bond or a VLAN, as one.
     fn read(root: &Root, link: &Path) -> Option<Device> {
-        let folder = link.canonicalize().ok()?;
-        let lower = names(&folder).into_iter().filter(|it| it.starts_with("lower_"));
-        let slaves = names(&folder.join("slaves")).into_iter().map(|it| format!("slaves/{it}"));
-        if let Some(carrier) = lower.chain(slaves).chain(folder.join("partition").exists().then(|| "..".into())).next()
-        {
-            return Device::read(root, &folder.join(carrier));
-        }
+        carriers(link).iter().filter_map(|folder| Device::read_one(root, folder)).reduce(|mut all, next| {
+            all.name += &format!(" + {}", next.name);
+            all.node = all.node.filter(|node| next.node == Some(*node));
+            all.interrupts
+                .extend(Vec::from_iter(next.interrupts.into_iter().filter(|it| !all.interrupts.contains(it))));
+            all
+        })
+    }
+
+    fn read_one(root: &Root, folder: &Path) -> Option<Device> {
         let signalled = folder.ancestors().map(|it| names(&it.join("msi_irqs"))).find(|all| !all.is_empty());
         // Without PCI only the device's name leads to its interrupts.
         let named = || {
@@ -97,9 +110,11 @@ pub struct Host {
     pub mask: CpuSet,
     /// The same, with the isolated CPUs that a server could be given.
     pub topology: Topology,
+    /// This process lacks CPUs that are not isolated.
+    pub is_confined: bool,
     pub card: Option<Device>,
     pub disk: Option<Device>,
-    /// Snapshots lie on the journal's file system.
+    /// Snapshots lie on a physical disk of the journal.
     pub has_one_disk: bool,
 }
 
@@ -113,18 +128,26 @@ impl Host {
         let routes = root.text("/proc/net/route");
         let is_default = |route: &&str| route.split_whitespace().nth(1) == Some("00000000");
         let interface = interface.or_else(|| routes.lines().find(is_default)?.split_whitespace().next());
-        // No process gets isolated CPUs by itself. One that lacks further CPUs has been confined on purpose.
-        let [online, isolated] =
-            ["online", "isolated"].map(|it| listed(&root, &format!("/sys/devices/system/cpu/{it}")));
-        let has_all = online.as_slice().iter().all(|cpu| mask.contains(cpu) || isolated.contains(*cpu));
+        let routes6 = root.text("/proc/net/ipv6_route");
+        let defaults6 = routes6.lines().filter(|route| route.split_whitespace().nth(1) == Some("00"));
+        let interface =
+            interface.or(defaults6.filter_map(|it| it.split_whitespace().last()).find(|name| *name != "lo"));
+        let whole = Topology::of_host(mask, &root);
         Ok(Host {
             mask: mask.iter().copied().collect(),
-            topology: Topology::read(&[mask, if has_all { online.as_slice() } else { &[] }].concat(), &root),
+            is_confined: whole.is_none(),
+            topology: whole.unwrap_or_else(|| Topology::read(mask, &root)),
             card: interface.and_then(|name| Device::read(&root, &root.path(format!("/sys/class/net/{name}")))),
             disk: Device::read(&root, &root.path(format!("/sys/dev/block/{disk}"))),
             has_one_disk: false,
             root,
         })
+    }
+
+    /// Whether two block devices, each as `MAJOR:MINOR`, have a physical disk in common.
+    pub fn share_a_disk(&self, devices: [&str; 2]) -> bool {
+        let [one, other] = devices.map(|it| carriers(&self.root.path(format!("/sys/dev/block/{it}"))));
+        devices[0] == devices[1] || !one.is_disjoint(&other)
     }
 
     pub fn governor(&self, cpu: usize) -> String {

@@ -23,7 +23,7 @@ pub fn plan(host: &Host, config: &Config) -> Result<ThreadPlan, ConfigError> {
     {
         topology.cpus.retain(|cpu| near.contains(cpu.number));
     }
-    ThreadPlan::new(&topology, &wanted)
+    ThreadPlan::on_all(&topology, &wanted)
 }
 
 pub fn shard_cpus(plan: &ThreadPlan) -> CpuSet {
@@ -36,11 +36,15 @@ pub fn replication_cpu(plan: &ThreadPlan) -> Option<usize> {
 
 pub fn lines(host: &Host, config: &Config, plan: &ThreadPlan) -> Vec<Advice> {
     let line = |key: &str, value: &dyn std::fmt::Display, why| Advice { what: format!("{key}={value}"), why };
+    let kept = config.cores.shards.map(|count| line("ringkeeper.shards", &count, "As it is set now."));
     let Some((replication, helpers)) = replication_cpu(plan).zip(plan.helpers.as_ref()) else {
         let why = "Under a CPU quota the CPUs are shared with others. A cpuset allows pinning, and is never throttled.";
-        let kept = config.cores.shards.map(|count| line("ringkeeper.shards", &count, "As it is set now."));
         return [line("ringkeeper.pin", &false, why)].into_iter().chain(kept).collect();
     };
+    if host.is_confined && !host.topology.cpus.iter().any(|cpu| cpu.is_isolated) {
+        let why = "This process has only some of the host's CPUs, and the next start may get others. So none is named.";
+        return [line("ringkeeper.pin", &true, why)].into_iter().chain(kept).collect();
+    }
     let shards = shard_cpus(plan);
     let are_isolated = plan
         .executors

@@ -46,7 +46,8 @@ pub fn run(args: &TuneArgs, config: &Config) -> Result<(), String> {
     let (folder, journal_disk) = nearest_folder(&config.journal.data_log_dir)?;
     let (root, mask) = (Root("/".into()), super::check::topology()?.select(|_| true));
     let mut host = Host::read(root, mask.as_slice(), &journal_disk, args.interface.as_deref())?;
-    host.has_one_disk = nearest_folder(&config.journal.data_dir).is_ok_and(|(_, disk)| disk == journal_disk);
+    host.has_one_disk =
+        nearest_folder(&config.journal.data_dir).is_ok_and(|(_, disk)| host.share_a_disk([&disk, &journal_disk]));
     let latency = sync::measure(&folder);
     // A reader that has gone changes nothing about the outcome.
     let _ = std::io::stdout().write_all(report(&host, config, latency.as_ref().ok())?.as_bytes());

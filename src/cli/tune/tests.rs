@@ -131,6 +131,25 @@ fn isolated_cpus_are_for_the_executors_and_the_journal() {
     assert!(advice.contains("spinBeforeParkUs=50") && advice.contains("CPUAffinity=16-22,24,26,28 "), "{advice}");
     assert_eq!(isolate(0..32).placed_by(&advice), "[20, 22, 24, 26, 28] 21 16-19");
     assert_eq!(isolate(0..32).placed("replicationCpu=28 shardCpus=29-31"), "[28, 29, 30, 31] 28 16-19");
+    assert_eq!(isolate(0..32).placed(""), isolate(0..20).placed(""), "only named ones are used");
+}
+
+#[test]
+fn the_advice_under_one_mask_holds_under_another() {
+    let (advice, next) = (Recorded::new("laptop", 0..4).advice(""), Recorded::new("laptop", 4..8));
+    assert_eq!(next.placed_by(&advice), next.placed(""));
+}
+
+#[test]
+fn two_partitions_share_their_disk() {
+    let mut host = Recorded::new("laptop", 0..8);
+    for (number, folder) in [("8:1", "sda/sda1"), ("8:2", "sda/sda2"), ("8:17", "sdb/sdb1")] {
+        host = host.with(&format!("/sys/devices/{folder}/partition"), "1");
+        let link = host.path(&format!("/sys/dev/block/{number}"));
+        std::os::unix::fs::symlink(host.path(&format!("/sys/devices/{folder}")), link).unwrap();
+    }
+    let read = Host::read(Root(host.0.path().into()), &host.1, "8:1", None).unwrap();
+    assert_eq!(["8:2", "8:17"].map(|other| read.share_a_disk(["8:1", other])), [true, false]);
 }
 
 #[test]

@@ -191,6 +191,7 @@ fn start_executor(nudger: mpsc::Sender<Call>) -> io::Result<Option<(mpsc::Sender
     let (started, outcome) = mpsc::channel();
     thread::Builder::new().name("disk".into()).spawn(move || {
         let Some(executor) = placement::glommio_executor(None) else { return };
+        placement::confine_ring_workers();
         executor.run(async {
             let (sender, tasks) = mpsc::channel::<Placed>();
             let main = lasting_waker().await;

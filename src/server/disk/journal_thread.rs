@@ -27,7 +27,7 @@ use super::files::error_with_advice;
 use super::journal_file::JournalFile;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
-use crate::executor::placement::pin;
+use crate::executor::pinning::pin;
 use crate::executor::wake::Wake;
 
 /// The executor's handle of the thread. When it is dropped, the thread ends after all queued batches.

@@ -27,6 +27,7 @@ pub mod kerberos;
 pub mod machines;
 pub mod mailbox;
 pub mod meter;
+pub(crate) mod pinning;
 pub mod placement;
 pub mod stop;
 pub mod sync;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
-use rustix::thread::Pid;
+
+use super::pinning::pin;
 
 /// An executor: its CPU, and the state machines that it hosts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,13 +50,11 @@ const SLICE: Duration = Duration::from_secs(365 * 24 * 3600);
 pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) -> io::Result<JoinHandle<()>> {
     let cpu = place.cpu;
     thread::Builder::new().name(place.name()).spawn(move || {
+        cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
         match glommio_executor(cpu) {
             // `work` is the executor's only task, and blocks the thread when it sleeps.
             Some(executor) => executor.run(async { work("glommio") }),
-            None => {
-                cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
-                work("thread");
-            }
+            None => work("thread"),
         }
     })
 }
@@ -88,9 +87,7 @@ fn glommio_may_start() -> bool {
     knows_enough().unwrap_or(false)
 }
 
-/// Binds a thread to these CPUs, or warns. `None` is the calling thread.
-pub fn pin(thread: Option<Pid>, cpus: &[usize]) {
-    if let Err(error) = ringkeeper_sys::affinity::bind(thread, cpus) {
-        tracing::warn!(code = "RK1301", ?cpus, %error, "a thread could not be bound to its CPUs");
-    }
+/// Keeps the kernel's workers for the calling thread's rings on that thread's CPUs. Linux can do so from 5.14 on.
+pub fn confine_ring_workers() {
+    let _ = IoUring::new(2).and_then(|ring| ring.submitter().register_iowq_aff(&ringkeeper_sys::affinity::raw_mask()?));
 }

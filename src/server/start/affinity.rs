@@ -1,29 +1,50 @@
 //! Places the threads that are no executors. The first thread moves to the background CPUs, so every thread that does
 //! not choose CPUs of its own inherits those.
 
-use ringkeeper_config::thread_plan::HelperCpus;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use ringkeeper_config::thread_plan::{HelperCpus, usable};
 use ringkeeper_config::topology::Topology;
 use ringkeeper_config::{Config, CpuSet, Machine, Placement};
 use ringkeeper_sys::affinity;
 
 use super::log::Log;
-use crate::executor::placement::pin;
+use crate::executor::pinning::{pin, restore};
+
+const CHECK_EVERY: Duration = Duration::from_secs(2);
 
 /// The calling thread gets its former CPUs back when this is dropped.
 pub struct Background {
     before: Vec<usize>,
     helpers: HelperCpus,
     executors: Vec<usize>,
+    /// Ends the thread that checks the placement.
+    _checks: mpsc::Sender<()>,
 }
 
 impl Background {
     /// `None` if the kernel places the threads.
     pub fn enter(config: &Config, placement: &Placement) -> Option<Background> {
         let before = affinity::mask().ok()?;
-        let topology = Topology::read(&before, &Machine);
+        let topology = usable(&Topology::read(&before, &Machine), config);
         let helpers = HelperCpus::beside(placement, &topology, config)?;
         Log::thread().into_iter().map(Some).chain([None]).for_each(|it| pin(it, helpers.background.as_slice()));
-        Some(Background { before, helpers, executors: placement.cores.iter().filter_map(|core| core.cpu).collect() })
+        let ((_checks, ended), background) = (mpsc::channel(), helpers.background.clone());
+        let check = move || {
+            while ended.recv_timeout(CHECK_EVERY) == Err(RecvTimeoutError::Timeout) {
+                restore(background.as_slice());
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("placement".into()).spawn(check) {
+            tracing::warn!(code = "RK1302", %error, "the placement of threads is not checked");
+        }
+        Some(Background {
+            before,
+            helpers,
+            _checks,
+            executors: placement.cores.iter().filter_map(|core| core.cpu).collect(),
+        })
     }
 
     pub fn journal_cpus(&self) -> CpuSet {
