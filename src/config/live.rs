@@ -138,6 +138,11 @@ impl Config {
     }
 
     #[doc(hidden)]
+    pub fn commits_early(&self) -> bool {
+        super::value::strict_bool(self.value("ringkeeper.earlyCommit")) != Some(false)
+    }
+
+    #[doc(hidden)]
     pub fn has_linearizable_reads(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
     }

@@ -39,6 +39,7 @@ pub fn boot_with(media: &dyn BootMedia, settings: &AllSettings, seed: u64, now: 
         member.hold_ms = settings.election_hold_ms;
         member.apache_limits = settings.apache_limits;
         member.false_alarms.configured_ms = settings.leader_timeout_ms;
+        member.early_commit_from_us = settings.early_commit_from_us;
         member.priority.configured = settings.leader_priority;
         member.backlog_bytes_max = settings.backlog_bytes_max;
     }

@@ -24,6 +24,8 @@ pub struct AllSettings {
     pub election_hold_ms: u64,
     /// `ringkeeper.leaderTimeoutMs`.
     pub leader_timeout_ms: u64,
+    /// The shortest round trip at which a follower commits early. `None`: `ringkeeper.earlyCommit` is off.
+    pub early_commit_from_us: Option<u64>,
     /// `ringkeeper.leaderPriority`.
     pub leader_priority: u8,
     /// How much may wait behind a synchronization. The simulator takes less than a server.

@@ -365,6 +365,9 @@ fn auth_rules(auth: &AuthConfig) -> AuthRules {
     }
 }
 
+/// On a shorter round trip, the additional packet costs about as much as it saves.
+const EARLY_COMMIT_FROM_US: u64 = 500;
+
 pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::AllSettings {
     replica::AllSettings {
         base: base_settings(config, shard_count),
@@ -374,6 +377,7 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Al
         spares_history: config.history_bounds().is_on(),
         election_hold_ms: config.election_hold_ms(),
         leader_timeout_ms: config.leader_timeout_ms(),
+        early_commit_from_us: config.commits_early().then_some(EARLY_COMMIT_FROM_US),
         leader_priority: config.leader_priority(),
         backlog_bytes_max: ringkeeper_wire::base::limits::BACKLOG_BYTES_MAX,
         apache_limits: apache_limits(config),

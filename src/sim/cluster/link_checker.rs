@@ -175,7 +175,13 @@ impl PeerLinkChecker {
                 return Ok(ended);
             }
             PING if self.phase >= SyncPhase::Promised => {}
-            REVALIDATE | SYNC | PREPARE | HOMES | super::packets::NOTES | super::packets::TOUCHES
+            REVALIDATE
+            | SYNC
+            | PREPARE
+            | HOMES
+            | super::packets::NOTES
+            | super::packets::TOUCHES
+            | super::packets::DURABLE
                 if self.phase == SyncPhase::Live => {}
             LEADER_INFO | DIFF | TRUNC | SNAP | PROPOSAL | COMMIT | INFORM | NEW_LEADER | UP_TO_DATE | PING
             | REVALIDATE | SYNC => {

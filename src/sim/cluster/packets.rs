@@ -27,6 +27,7 @@ pub const HOMES: i32 = 1002;
 pub const ASK_FOR_NOTES: i32 = 1003;
 pub const NOTES: i32 = 1004;
 pub const TOUCHES: i32 = 1005;
+pub const DURABLE: i32 = 1006;
 
 /// The end of the snapshot in the stream: a string with its length in front.
 const SNAPSHOT_END: &[u8] = b"\0\0\0\x0aBenWasHere";

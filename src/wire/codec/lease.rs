@@ -7,6 +7,9 @@ use super::stamp::{Identity, Stamp};
 use super::{Reader, Writer};
 use crate::base::{SessionId, Zxid};
 
+/// From a leader: its disk has all up to the packet's zxid, and this follower's disk makes a quorum with it.
+pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
+
 /// Each side tells the other how old its knowledge is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {

@@ -13,6 +13,7 @@
 
 mod broadcast;
 mod discovery;
+mod early_commit;
 mod lease;
 mod oracle;
 mod packets;
@@ -218,6 +219,8 @@ pub struct Leader {
     /// For each `sync` of this server's own clients: the round of pings that it waits for. The owner sees to it that
     /// those clients get their commits first.
     own_syncs: VecDeque<u64>,
+    /// The last round of pings that a sync needs.
+    due_round: u64,
     next_ping: Instant,
     lease: lease::QuorumLease,
     pub(crate) peers: Peers,
@@ -261,6 +264,7 @@ impl Leader {
             own_durable: last,
             awaited_own_ack: None,
             own_syncs: VecDeque::new(),
+            due_round: 0,
             next_ping: now,
             lease: lease::QuorumLease::default(),
             peers: Peers::default(),

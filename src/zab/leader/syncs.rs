@@ -3,7 +3,7 @@
 //! Two things must hold before the answer. All earlier proposals of this leader are committed. And it still leads:
 //! unknown to it, others may have elected a new leader and committed more. So after each sync a quorum must show that
 //! it still follows. Forwarding the sync shows that for one learner; the others answer a ping, each for itself and
-//! in order. One round of pings is under way at a time, and syncs that arrive meanwhile wait for the next.
+//! in order. The syncs of one turn share a round, which waits for no earlier one.
 //!
 //! Only the learner that asked waits, with the commits behind its sync (`learners/sync_queue.rs`). So a client that
 //! syncs all the time delays no writes on other members.
@@ -12,6 +12,7 @@
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};
+use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
 use crate::learners::{LearnerLink, LinkStage};
@@ -66,7 +67,7 @@ impl Leader {
             while let Some(bytes) = queue.next(self.last_committed, |round| self.has_quorum_answered(round, voter)) {
                 self.learners.feed(asker, bytes, out);
             }
-            last_round = last_round.max(queue.last_round());
+            last_round = last_round.max(queue.last_round().filter(|round| !self.has_quorum_answered(*round, voter)));
             if let Some(learner) = self.learners.get_mut(asker) {
                 learner.syncs = queue;
             }
@@ -75,8 +76,17 @@ impl Leader {
             self.own_syncs.pop_front();
             out.push(LeaderEffect::Confirmed);
         }
-        let last_round = last_round.max(self.own_syncs.back().copied());
-        if last_round.is_some_and(|round| round > self.learners.round()) && self.is_round_over() {
+        self.due_round = last_round.max(self.own_syncs.back().copied()).unwrap_or(0);
+        if self.due_round > self.learners.round() && self.is_round_over() {
+            self.learners.ping(self.last_proposed, out);
+        }
+    }
+
+    /// At the end of a turn: begins the round that a sync waits for.
+    #[doc(hidden)]
+    #[inline]
+    pub fn start_due_round(&mut self, out: &mut Vec<LeaderEffect>) {
+        if self.due_round > self.learners.round() && mark("a sync waits for no earlier round") {
             self.learners.ping(self.last_proposed, out);
         }
     }

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::Chunks;
-use ringkeeper_wire::codec::lease::Terms;
+use ringkeeper_wire::codec::lease::{DURABLE, Terms};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
     Revalidated, encode_touches,
@@ -187,6 +187,8 @@ pub struct Learner {
     /// Proposals that are logged or being logged, and not acknowledged yet.
     unacked: VecDeque<Zxid>,
     durable: Zxid,
+    /// What the leader has said that its disk has.
+    leader_durable: Zxid,
     field_bytes_max: usize,
     /// `None` until a request for a lease is answered. Then the terms of the last answer, if the leader knows leases.
     granted: Option<Option<Terms>>,
@@ -230,6 +232,7 @@ impl Learner {
             last: summary.last,
             unacked: VecDeque::new(),
             durable: summary.last,
+            leader_durable: Zxid::ZERO,
             granted: None,
             writer_notes: None,
             relays: None,
@@ -404,6 +407,10 @@ impl Learner {
             }
             (LearnerStage::Live, succession::HOMES) => {
                 out.push(LearnerEffect::Homes(Home::decode_all(data)?));
+                Ok(())
+            }
+            (LearnerStage::Live, DURABLE) => {
+                self.leader_durable = packet.zxid;
                 Ok(())
             }
             (LearnerStage::Live, TOUCHES) => {
@@ -586,6 +593,13 @@ impl Learner {
         if !bytes.is_empty() {
             out.push(LearnerEffect::Send { bytes: bytes.into() });
         }
+    }
+
+    /// The last zxid that the leader's disk and this one, a quorum, are known to have.
+    #[doc(hidden)]
+    #[inline]
+    pub fn quorum_point(&self) -> Zxid {
+        self.leader_durable.min(self.durable)
     }
 
     /// Answers a ping, with the sessions that were touched since the last one.

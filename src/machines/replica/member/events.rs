@@ -195,6 +195,10 @@ impl Member {
             }
             member.resume_reconfig_when_due(cx);
             member.continue_epoch_change(cx);
+            match &mut member.role {
+                Role::Leading(leader) => cx.steps.leader(|out| leader.start_due_round(out)),
+                _ => member.commit_early(cx),
+            }
         });
         self.handle(turn, Member::send_proposals); // Followers first, so that their disks write while ours does.
         if let Role::Leading(leader) = &self.role {

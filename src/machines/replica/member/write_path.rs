@@ -10,6 +10,7 @@
 //! 8. Leader: a quorum has acknowledged, so it commits and sends COMMIT.
 //! 9. Follower: commits. `Core::release`, which ends every event, gives the shards the changes and the answer.
 //!
+//! A far follower that makes a quorum with the leader is told of the leader's 7, and skips 8.
 //! A client of the leader goes from 1 to 4, and is answered after 8. An observer gets 6 and 9 in one INFORM. Packets
 //! are read and written by the machines of `ringkeeper_zab`, whose effects lead here.
 //!
@@ -27,6 +28,7 @@ use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
 use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::txn::Txn;
 use ringkeeper_wire::codec::{Reader, txn};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
@@ -302,7 +304,10 @@ impl Member {
     pub(super) fn on_durable(&mut self, cx: &mut Context<'_>) {
         if let Some(durable) = cx.core.storage.durable() {
             match &mut self.role {
-                Role::Leading(leader) => cx.steps.leader(|out| leader.on_own_durable(&durable, out)),
+                Role::Leading(leader) => cx.steps.leader(|out| {
+                    leader.on_own_durable(&durable, out);
+                    self.early_commit_from_us.into_iter().for_each(|least_us| leader.tell_durable(least_us, out));
+                }),
                 Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
                 Role::Resting | Role::Looking => {} // The next vote will tell it.
             }
@@ -325,12 +330,26 @@ impl Member {
         self.learner_sync.push_committed(zxid, record);
     }
 
-    /// (9) The leader has committed `zxid`.
+    /// (9) At the end of a turn, a follower commits what its leader's disk and its own have.
+    #[inline]
+    pub(super) fn commit_early(&mut self, cx: &mut Context<'_>) {
+        while let Role::Following(following) = &self.role
+            && let Some(zxid) =
+                self.learner_sync.first_uncommitted().filter(|it| *it <= following.learner.quorum_point())
+            && following.awaits_commit(zxid)
+            && self.early_commit_from_us.is_some()
+            && mark("a follower commits early")
+        {
+            self.on_commit(zxid, cx);
+        }
+    }
+
+    /// (9) `zxid` is committed.
     pub(super) fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
         let following = self.role.following();
         let designated = following.take_designated();
         if !following.advance_committed(zxid) {
-            return; // It was committed when this server was synchronized.
+            return; // It was committed early, or when this server was synchronized.
         }
         if !following.is_live() {
             return; // UPTODATE commits it.

@@ -11,6 +11,7 @@ mod hiccups;
 mod history;
 mod links;
 mod promises;
+mod round_trips;
 mod script;
 mod sessions;
 

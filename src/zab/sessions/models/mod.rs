@@ -5,6 +5,7 @@
 
 mod belief;
 mod bound;
+mod early_commit;
 mod hand_over;
 mod order;
 

@@ -78,6 +78,10 @@ impl LearnerSync {
         self.uncommitted = outstanding;
     }
 
+    pub fn first_uncommitted(&self) -> Option<Zxid> {
+        self.uncommitted.front().map(|(zxid, _)| *zxid)
+    }
+
     /// The oldest uncommitted transaction, if it has this zxid.
     pub fn take_uncommitted(&mut self, zxid: Zxid) -> Option<Bytes> {
         self.uncommitted.pop_front_if(|(first, _)| *first == zxid).map(|(_, record)| record)

@@ -136,6 +136,10 @@ impl Following {
         self.committed
     }
 
+    pub fn awaits_commit(&self, zxid: Zxid) -> bool {
+        self.is_live && zxid > self.committed
+    }
+
     /// Returns whether `zxid` was not known to be committed.
     pub fn advance_committed(&mut self, zxid: Zxid) -> bool {
         let is_new = zxid > self.committed;

@@ -23,7 +23,9 @@ impl Member {
         let (epoch, last) = (self.role.following().epoch(), cx.core.zxids.proposed);
         let keeps_proposals = self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch))
             && Epoch::of(last) == epoch
-            && (cx.core.zxids.committed..last).contains(&to.max(epoch.begin()))
+            && to < last
+            && (cx.core.zxids.committed <= to.max(epoch.begin())
+                || mark("a returning follower keeps its early commits"))
             && !self.settings.observer
             && self.views().next.is_none()
             && mark("a returning follower keeps outstanding proposals");
@@ -32,8 +34,9 @@ impl Member {
             return self.cut_behind(to, cx);
         }
         tracing::info!(mode = "Diff", after = %last, committed = %to, "synchronizing");
-        following.rejoin = Some(Rejoin { committed: to, repeated: VecDeque::new() });
-        following.keep_lineage(to);
+        let committed = Some(cx.core.zxids.committed).filter(|it| *it > to.max(epoch.begin())).unwrap_or(to);
+        following.rejoin = Some(Rejoin { committed, repeated: VecDeque::new() });
+        following.keep_lineage(committed);
         cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
     }
 
@@ -45,7 +48,8 @@ impl Member {
     pub(super) fn on_repeated(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
         let rejoin = &mut self.role.following().rejoin;
         rejoin.as_mut().expect("this follower rejoins").repeated.push_back((zxid, record));
-        if let Some(Rejoin { committed, repeated }) = rejoin.take_if(|_| zxid == cx.core.zxids.proposed) {
+        if let Some(Rejoin { committed, mut repeated }) = rejoin.take_if(|_| zxid == cx.core.zxids.proposed) {
+            repeated.retain(|(zxid, _)| *zxid > committed);
             self.learner_sync.reopen(committed, repeated);
         }
     }

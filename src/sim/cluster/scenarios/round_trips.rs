@@ -1,0 +1,55 @@
+//! Early commits, and the round trips of a write and of a `sync` (invariant 71). All members are 40 ms apart.
+
+use super::script::set;
+use super::*;
+use crate::protocol::Op;
+
+fn connect_far(s: &mut Script, role: usize) -> Step<[usize; 3]> {
+    s.connect_to(s.roles::<3>()[role])?;
+    (0..3).for_each(|member| s.place(member, 40, None));
+    s.wait(2_000).map(|()| s.roles())
+}
+
+#[test]
+fn a_write_on_a_follower_takes_one_round_trip() {
+    scenario(&calm(), "a follower commits early", Invariant(71), |s| {
+        connect_far(s, 1)?;
+        s.within(10 * 46, 71, |s| (0..10).try_for_each(|_| s.write(b"early")))
+    });
+}
+
+#[test]
+fn a_sync_on_the_leader_takes_one_round_trip() {
+    scenario(&calm(), "a sync waits for no earlier round", Invariant(71), |s| {
+        connect_far(s, 0)?;
+        s.within(10 * 46, 71, |s| (0..10).try_for_each(|_| s.request(Op::Sync { path: "/".into() })))
+    });
+}
+
+#[test]
+fn a_leaders_disk_is_slower_than_its_followers() {
+    scenario(&calm(), "a leader tells only what its disk has", Invariant(33), |s| {
+        let [leader, _, other] = connect_far(s, 1)?;
+        s.stop(other);
+        s.slow_down_disk(leader, 5);
+        s.submit(set(b"first"));
+        s.wait(2)?;
+        s.submit(set(b"second"));
+        s.wait(22)?;
+        s.stall_disk(leader, 500);
+        s.write(b"third")
+    });
+}
+
+#[test]
+fn a_follower_returns_with_a_commit_that_its_leader_does_not_know_of() {
+    scenario(&calm(), "a returning follower keeps its early commits", Invariant(62), |s| {
+        let [leader, follower, other] = connect_far(s, 1)?;
+        s.stall_disk(other, 3_000);
+        s.submit(set(b"early"));
+        s.wait(32)?;
+        s.reset_link(leader, follower)?;
+        s.wait(100)?;
+        s.within(2_000, 62, |s| s.write(b"on the same connection"))
+    });
+}

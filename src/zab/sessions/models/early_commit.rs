@@ -1,0 +1,152 @@
+//! Early commits: a leader, two followers, and the next epoch. A log is its length, because one leader has written all.
+//!
+//! A follower may learn any earlier state of the leader at any time, which covers delayed and lost packets.
+
+use stateright::{Model, Property};
+
+use super::{is_large, must_break, must_hold};
+
+const KEPT: &str = "what a client has seen is in every later epoch";
+const FRESH: &str = "a sync on the leader shows all that any client had seen before it";
+
+const LEADER: usize = 0;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Rule {
+    /// C1.
+    LeaderTellsItsDisk,
+    /// C2.
+    FollowerCountsItsDisk,
+    /// C3.
+    SyncAwaitsProposals,
+    /// C4.
+    EmptyDiskGetsProposals,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct EarlyCommit {
+    without: Option<Rule>,
+    writes: u8,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+struct State {
+    logged: [u8; 3],
+    durable: [u8; 3],
+    /// At the leader: each follower's last ACK. At a follower: the leader's last word of its disk.
+    acked: [u8; 3],
+    told: [u8; 3],
+    committed: u8,
+    /// The most that any client has seen.
+    seen: u8,
+    /// A sync: what it waits for, and what had been seen before it.
+    sync: Option<(u8, u8)>,
+    is_stale: bool,
+    /// The member that has lost its disk, and has no vote.
+    empty: Option<usize>,
+    /// The member that is left behind, and the log of the next epoch.
+    next: Option<(usize, u8)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Step {
+    Log(usize),
+    Land(usize),
+    Ack(usize),
+    Tell(usize),
+    Show(usize),
+    AskSync,
+    AnswerSync,
+    LoseDisk(usize),
+    Refill(usize),
+    ElectWithout(usize),
+}
+
+impl EarlyCommit {
+    fn pick(&self, rule: Rule, with: u8, without: u8) -> u8 {
+        if self.without == Some(rule) { without } else { with }
+    }
+}
+
+impl Model for EarlyCommit {
+    type State = State;
+    type Action = Step;
+
+    fn init_states(&self) -> Vec<State> {
+        vec![State::default()]
+    }
+
+    fn actions(&self, s: &State, steps: &mut Vec<Step>) {
+        let is_in = |member: usize| s.empty != Some(member) && s.next.is_none_or(|(left, _)| left == member);
+        for member in (0..3).filter(|member| is_in(*member)) {
+            steps.extend([Step::Log(member), Step::Land(member), Step::Show(member)]);
+            steps.extend([Step::Ack(member), Step::Tell(member)].into_iter().filter(|_| member != LEADER));
+        }
+        if s.next.is_none() {
+            steps.extend((0..3).filter(|left| s.empty.is_none_or(|it| it == *left)).map(Step::ElectWithout));
+            steps.extend((0..3).filter(|_| s.empty.is_none()).map(Step::LoseDisk));
+            steps.extend(s.empty.filter(|it| *it != LEADER).map(Step::Refill));
+            steps.extend(is_in(LEADER).then_some(if s.sync.is_none() { Step::AskSync } else { Step::AnswerSync }));
+        }
+    }
+
+    fn next_state(&self, &(mut s): &State, step: Step) -> Option<State> {
+        match step {
+            Step::Log(it) => {
+                s.logged[it] = (s.logged[it] + 1).min(if it == LEADER { self.writes } else { s.logged[LEADER] })
+            }
+            Step::Land(it) => s.durable[it] = (s.durable[it] + 1).min(s.logged[it]),
+            Step::Ack(it) => s.acked[it] = s.durable[it],
+            Step::Tell(it) => s.told[it] = self.pick(Rule::LeaderTellsItsDisk, s.durable[LEADER], s.logged[LEADER]),
+            Step::Show(LEADER) => {
+                let mut disks = [s.durable[LEADER], s.acked[1], s.acked[2]];
+                disks.sort_unstable();
+                s.committed = s.committed.max(disks[1]);
+                s.seen = s.seen.max(s.committed);
+            }
+            Step::Show(it) => {
+                s.seen = s.seen.max(s.told[it].min(self.pick(Rule::FollowerCountsItsDisk, s.durable[it], s.logged[it])))
+            }
+            Step::AskSync => {
+                s.sync = Some((self.pick(Rule::SyncAwaitsProposals, s.logged[LEADER], s.committed), s.seen))
+            }
+            Step::AnswerSync => s.is_stale = s.committed < s.sync.take_if(|(awaited, _)| *awaited <= s.committed)?.1,
+            // What a leader has said before it lost its disk may still arrive.
+            Step::LoseDisk(it) => s.empty = Some(it),
+            Step::Refill(it) => {
+                let sent = self.pick(Rule::EmptyDiskGetsProposals, s.logged[LEADER], s.committed);
+                (s.logged[it], s.durable[it], s.acked[it], s.told[it], s.empty) = (sent, sent, 0, 0, None);
+            }
+            Step::ElectWithout(left) => {
+                s.next = Some((left, (0..3).filter(|it| *it != left).map(|it| s.durable[it]).max()?))
+            }
+        }
+        Some(s)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always(KEPT, |_, s: &State| s.next.is_none_or(|(_, log)| s.seen <= log)),
+            Property::always(FRESH, |_, s: &State| !s.is_stale),
+            Property::sometimes("a follower is the first to know", |_, s: &State| s.seen > s.committed),
+        ]
+    }
+}
+
+#[test]
+fn an_early_commit_is_kept_and_a_sync_shows_it() {
+    must_hold(EarlyCommit { without: None, writes: if is_large() { 3 } else { 2 } });
+}
+
+#[test]
+fn each_rule_is_needed() {
+    use Rule::*;
+    for (rule, promise) in [
+        (LeaderTellsItsDisk, KEPT),
+        (FollowerCountsItsDisk, KEPT),
+        (SyncAwaitsProposals, FRESH),
+        (EmptyDiskGetsProposals, KEPT),
+    ] {
+        must_break(EarlyCommit { without: Some(rule), writes: 2 }, promise);
+    }
+}

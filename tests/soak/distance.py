@@ -1,0 +1,53 @@
+#!/usr/bin/env python3
+"""Loads without pipelining on three members that are apart, with real disks: ringkeeper beside Apache. Prints a table; needs root."""
+
+import argparse
+import contextlib
+import json
+import statistics
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parent.parent / "lib"))
+
+from fixture import servers  # noqa: E402
+
+# isort: split
+import isolated  # noqa: E402
+import relay  # noqa: E402
+
+KINDS = ("apache39", "ringkeeper")
+LOADS = {
+    "a lone write on the leader": lambda it: f"-s {it.leader().where} --workload write -c 1 --keys 100",
+    "a lone write on a follower": lambda it: f"-s {it.followers()[0].where} --workload write -c 1 --keys 100",
+    "10:1, 12 x 1": lambda it: f"-s {it.hosts} --workload mixed -c 12 --keys 100",
+    "lock": lambda it: f"-s {it.hosts} --application lock",
+}
+
+
+def rate(arguments, seconds):
+    words = f"bench {arguments} --warmup 1s --duration {seconds}s --json --quiet".split()
+    return json.loads(subprocess.check_output([servers.ringkeeper_binary(), *words]))["ops_per_s"]
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--round-trip-ms", type=float, default=2)
+    options = parser.parse_args()
+    isolated.enter(KINDS)
+    servers.exit_on_signal()
+    with contextlib.ExitStack() as stack:
+        clusters = [stack.enter_context(isolated.Isolated([kind] * 3, heap="1g", prealloc=65536)) for kind in KINDS]
+        rate(f"-s {clusters[0].hosts} --read-ratio 1 -c 12 -k 16", 30)  # For Apache's JIT.
+        for cluster in clusters:
+            stack.enter_context(relay.far(cluster, options.round_trip_ms))
+        print("| load | Apache | ringkeeper | ratio |\n|---|--:|--:|--:|")
+        for name, load in LOADS.items():
+            rounds = [[rate(load(cluster), 2) for cluster in clusters] for _ in range(3)]
+            theirs, ours = (statistics.median(column) for column in zip(*rounds, strict=True))
+            low, median, high = sorted(pair[1] / pair[0] for pair in rounds)
+            print(f"| {name} | {theirs:,.0f} /s | {ours:,.0f} /s | {median:.2f} ({low:.2f} to {high:.2f}) |", flush=True)
+
+
+main()
