@@ -4,7 +4,7 @@
 //! view of NEWLEADER. A server that has the key appends a *card* to each notification: its own hosts, signed with the
 //! key (HMAC-SHA256). Apache and earlier releases ignore both the comment and the bytes behind a notification's view.
 //!
-//! A card admits the hosts that it names, not the caller that shows it. So a copy is useless on any other host.
+//! A card admits the hosts that it names, not the caller that shows it. So a copy is useless at any other address.
 //! A server that is listed by name adds its present address, which DNS may not show yet.
 
 use std::net::IpAddr;

@@ -20,12 +20,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::peer::{AckEpoch, Activate, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};
+use ringkeeper_wire::codec::txn;
 
 use crate::learners::{LearnerFault, LearnerLimits, LearnerRole, Learners, LinkStage, MasterEffect};
 use crate::view::View;
+
+const EXPIRIES_MAX: usize = 16_384;
 
 /// Exists for as long as this server follows one leader. Lives on: the replication core.
 #[derive(Debug)]
@@ -35,6 +38,8 @@ pub struct ObserverMaster {
     learners: Learners,
     last_committed: Zxid,
     next_ping: Instant,
+    /// The expiries since the links were last flushed. A lease names those that it overtakes.
+    expiries: Vec<(Zxid, SessionId)>,
 }
 
 impl ObserverMaster {
@@ -52,6 +57,7 @@ impl ObserverMaster {
             learners: Learners::new(limits, now),
             last_committed,
             next_ping: now,
+            expiries: Vec::new(),
         }
     }
 
@@ -163,6 +169,11 @@ impl ObserverMaster {
     /// Passes on a commit of the leader. For a reconfiguration, `designated` is the leader of the new view.
     pub fn on_commit(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, out: &mut Vec<MasterEffect>) {
         self.last_committed = zxid;
+        if self.expiries.len() == EXPIRIES_MAX {
+            self.learners.flush(out);
+            self.expiries.clear();
+        }
+        self.expiries.extend(txn::expired_session(record).map(|session| (zxid, session)));
         let mut inform: Option<Bytes> = None;
         self.learners.feed_all(out, |link| {
             let packet = || match designated {
@@ -175,6 +186,21 @@ impl ObserverMaster {
         for link in self.learners.at(LinkStage::Promised) {
             self.synchronize(link, out);
         }
+    }
+
+    /// Passes on the leader's answer to a later request for a lease, ahead of the data that waits for the link.
+    /// `expiring`: as [`Learner::take_expiring`](crate::Learner::take_expiring) gives it.
+    #[doc(hidden)]
+    pub fn grant(&mut self, link: LinkId, terms: Terms, expiring: Option<&[SessionId]>, out: &mut Vec<MasterEffect>) {
+        if !self.learners.has(link) {
+            return;
+        }
+        let (told, least_age_ms) = self.learners.overtake(link, self.last_committed);
+        let overtaken = &self.expiries[self.expiries.partition_point(|(zxid, _)| *zxid <= told)..];
+        let named = expiring.into_iter().flat_map(|all| overtaken.iter().map(|it| it.1).chain(all.iter().copied()));
+        let is_behind_expiry = expiring.is_none_or(|all| !all.is_empty()) || !overtaken.is_empty();
+        let terms = Terms { is_behind_expiry, age_ms: terms.age_ms.max(least_age_ms), ..terms };
+        out.push(MasterEffect::Send { link, bytes: terms.answer_naming(named).to_bytes() });
     }
 
     /// A `sync` of this observer is answered: everything committed before it has been queued.

@@ -37,6 +37,8 @@ pub struct Terms {
     pub shares_touches: bool,
     /// In a question: `ringkeeper.leaderPriority`.
     pub priority: u8,
+    /// Beside a priority: how many other voters answer the learner.
+    pub reached_voters: u8,
 }
 
 const QUESTION_BYTES: usize = 12;
@@ -86,7 +88,9 @@ impl Terms {
             [self.logs_moves, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.takes_back];
         flags[place_of_sharing(usual.len())] = self.shares_touches;
         data.extend(flags.map(u8::from));
-        data.extend(Some(self.priority).filter(|it| *it > 0 && usual.len() == QUESTION_BYTES));
+        if self.priority > 0 && usual.len() == QUESTION_BYTES {
+            data.extend([self.priority, self.reached_voters]);
+        }
         Packet::with(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
 
@@ -103,7 +107,8 @@ impl Terms {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
         let (Stamp { identity, .. }, flags) = Stamp::cut(r.rest());
-        let priority = flags.get(FLAGS).copied().filter(|_| usual == QUESTION_BYTES).unwrap_or(0);
+        let [priority, reached_voters] =
+            [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == QUESTION_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
         let shares_touches = std::mem::take(&mut flags[place_of_sharing(usual)]);
         let [logs_moves, has_keeper_writes, asks_to_lead, awaits_moves, takes_back] = flags;
@@ -119,6 +124,7 @@ impl Terms {
             takes_back,
             shares_touches,
             priority,
+            reached_voters,
         })
     }
 }

@@ -385,6 +385,14 @@ pub fn first_path(payload: &[u8]) -> Option<&[u8]> {
     super::request::first_path(payload.get(HEADER_BYTES..)?)
 }
 
+/// The session that this payload ends without its client's request.
+#[doc(hidden)]
+pub fn expired_session(payload: &[u8]) -> Option<SessionId> {
+    let r = &mut Reader::new(payload);
+    let (session, cxid, _zxid, _time) = (r.i64().ok()?, r.i32().ok()?, r.i64().ok()?, r.i64().ok()?);
+    (cxid == 0 && r.i32().ok()? == OpCode::CloseSession.code()).then_some(SessionId(session))
+}
+
 /// Decodes the payload of a log entry. It has a digest if there are enough bytes for one behind the body.
 ///
 /// Errors: [`Malformed`], also for an unknown type. ZooKeeper cannot load a log with one either.

@@ -12,7 +12,7 @@ use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, Leader, LeaderEffect};
 use crate::learners::{LearnerFault, LearnerLink, LinkStage, MasterEffect};
-use crate::sessions::{Ability, Peers, SendQueue};
+use crate::sessions::{Ability, Peers};
 
 /// A ringkeeper follower that is silent for longer does not count for the quorum. It sends several times as often.
 const SILENCE_MS_MAX: u64 = 250;
@@ -192,14 +192,8 @@ impl Leader {
         let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
         let is_queued = |zxid: Zxid| zxid <= self.last_committed && !learner.syncs.is_holding(zxid);
         let queued = self.lease.last_expiry_that(is_queued);
-        let (bytes_max, awake, timing) =
-            (self.learners.backlog_bytes_max(), self.learners.now(), self.learners.timing());
-        let Some(learner) = self.learners.get_mut(link) else { return };
-        learner.traffic.sent += 1;
-        let queue = learner.send_queue.get_or_insert_with(|| SendQueue::new(bytes_max));
-        let (told, lag_ms) = (queue.sent_through(queued), queue.lag_ms(awake));
-        let is_stale = lag_ms > timing.sync_ms && mark("a learner that is far behind gets no lease");
-        let age_ms = if is_stale { age_ms.max(lag_ms) } else { age_ms };
+        let (server, (told, least_age_ms)) = (learner.server, self.learners.overtake(link, queued));
+        let age_ms = age_ms.max(least_age_ms);
         let is_untold = |zxid: Zxid| zxid > told;
         let is_behind_expiry = is_untold(self.lease.last_expiry);
         let can_name =
@@ -207,7 +201,7 @@ impl Leader {
         let expiries = &self.lease.expiries;
         let first = if can_name { expiries.partition_point(|(zxid, _)| !is_untold(*zxid)) } else { expiries.len() };
         if asked.asks_to_lead {
-            self.lease.candidate = Some(learner.server);
+            self.lease.candidate = Some(server);
         }
         let terms = Terms {
             age_ms,

@@ -29,7 +29,7 @@ impl Leader {
         let round_trip = |link: &LearnerLink| link.round_trip.micros.unwrap_or(u64::MAX);
         let near = ours().map(round_trip).min().unwrap_or(0).saturating_mul(2).saturating_add(NEAR_US);
         let is_near = |link| round_trip(link) <= near && mark("a near successor is preferred");
-        able.max_by_key(|link| (link.reports.priority(), is_near(*link), link.acked, link.server))
+        able.max_by_key(|link| (self.priority_of(link), is_near(*link), link.acked, link.server))
             .map(|link| link.server)
             .ok_or_else(|| match wanted {
                 Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
@@ -41,10 +41,14 @@ impl Leader {
     #[doc(hidden)]
     pub fn preferred_successor(&self, own: u8, calm_ms: u64) -> Option<ServerId> {
         let is_calm = |link: &LearnerLink| self.learners.now().millis_since(link.lagged_at) >= calm_ms;
-        let is_preferred = |link: &&LearnerLink| link.reports.priority() > own && is_calm(link);
+        let is_preferred = |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link);
         let best = self.followers().filter(is_preferred).find(|link| self.successor(None) == Ok(link.server))?;
         // A hand-over would end a synchronization, and disconnect the clients of Apache's members.
         (self.has_quorum_with(is_calm) && !self.is_synchronizing() && !self.learners.are_mixed()).then_some(best.server)
+    }
+
+    fn priority_of(&self, link: &LearnerLink) -> u8 {
+        link.reports.priority(self.followers().filter(|it| it.votes).count())
     }
 
     pub(super) fn note_lagging_learners(&mut self) {

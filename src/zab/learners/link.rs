@@ -134,7 +134,7 @@ pub(crate) struct LearnerLink {
     pub awaited_ack: Option<(Zxid, Instant)>,
     pub reports: Reports,
     pub(super) input: PacketStream,
-    pub traffic: Traffic,
+    pub(super) traffic: Traffic,
     pub(super) writer_notes: WriterNotes,
 }
 

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::marks::mark;
 
 use super::{LearnerLink, Learners, LinkStage, MasterEffect};
-use crate::sessions::Ability;
+use crate::sessions::{Ability, SendQueue};
 
 /// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in step.
 const IN_STEP_MS: u64 = 1_000;
@@ -37,8 +37,10 @@ impl Reports {
         self.terms.map_or(without_terms, Ability::of_learner)
     }
 
-    pub fn priority(&self) -> u8 {
-        self.terms.map_or(0, |terms| terms.priority)
+    /// A priority counts only if the learner reaches as many `voters` as this leader does.
+    pub fn priority(&self, voters: usize) -> u8 {
+        let counts = |terms: &Terms| usize::from(terms.reached_voters) >= voters || !mark("a priority needs reach");
+        self.terms.filter(|terms| terms.priority > 0).filter(counts).map_or(0, |terms| terms.priority)
     }
 
     pub fn awaits_moves(&self) -> bool {
@@ -108,10 +110,21 @@ impl Learners {
         reports.terms = Some(terms);
     }
 
-    /// Answers a request for a lease. An observer master passes on its leader's answer to a later request.
+    /// Answers a request for a lease, behind all that is queued.
     #[doc(hidden)]
     pub fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
         self.send(link, &terms.answer(), out);
+    }
+
+    /// A lease is about to overtake the data that waits for `link`, which has the commits up to `queued`. Returns the
+    /// last commit that it is sure not to overtake, and the least age that it must give.
+    pub(crate) fn overtake(&mut self, link: LinkId, queued: Zxid) -> (Zxid, u64) {
+        let Some(learner) = self.links.get_mut(&link) else { return (queued, 0) };
+        learner.traffic.sent += 1;
+        let queue = learner.send_queue.get_or_insert_with(|| SendQueue::new(self.limits.backlog_bytes_max));
+        let is_stale =
+            |ms: &u64| *ms > self.limits.timing.sync_ms && mark("a learner that is far behind gets no lease");
+        (queue.sent_through(queued), Some(queue.lag_ms(self.clock.now())).filter(is_stale).unwrap_or(0))
     }
 
     pub(super) fn note_ended(&mut self, link: LinkId, learner: &LearnerLink) {

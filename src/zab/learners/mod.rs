@@ -167,10 +167,6 @@ impl Learners {
         }
     }
 
-    pub(super) fn backlog_bytes_max(&self) -> usize {
-        self.limits.backlog_bytes_max
-    }
-
     pub(super) fn timing(&self) -> Timing {
         self.limits.timing
     }

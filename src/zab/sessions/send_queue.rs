@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Instant, Zxid};
+use ringkeeper_wire::base::{Instant, Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
 /// How many windows make a learner's longest backlog. By default a window is 256 KiB.
@@ -64,7 +64,7 @@ impl SendQueue {
     fn keep(&mut self, bytes: Bytes, since: Instant) -> bool {
         self.cost += bytes.len() + PIECE_COST;
         self.waiting.push_back(Piece { bytes, since, through: Zxid::ZERO });
-        self.cost / (2 * WINDOWS) <= self.window
+        self.cost <= limits::PEER_OUTPUT_MAX_BYTES
     }
 
     fn pop(&mut self) -> Option<Piece> {

@@ -131,16 +131,49 @@ fn a_burst_of_writes_fills_a_thin_link() {
     }
 }
 
+fn mastered() -> Plan {
+    Plan { votes: vec![true, true, true, false], observer_masters: true, ..wide() }
+}
+
 #[test]
 fn a_session_ends_while_its_member_is_far_behind() {
-    scenario(&wide(), "a lease names the expiries that it overtakes", Invariant(49), |s| {
-        let [leader, _, far] = s.roles();
-        s.connect_for(far, 4_000)?;
-        s.place(far, 20, Some(100));
-        write_beside(s, leader, 200, 1)?;
-        s.end_session_of(CLIENT, leader)?;
-        s.wait(500)?;
-        must_be(s.clients[CLIENT].state != ClientState::Up, 49, "the client is disconnected")
+    for role in [2, 3] {
+        scenario(&mastered(), "a lease names the expiries that it overtakes", Invariant(49), |s| {
+            let (leader, far) = (s.roles::<1>()[0], s.roles::<4>()[role]);
+            s.connect_for(far, 4_000)?;
+            s.place(far, 20, Some(300));
+            write_beside(s, leader, 600, 1)?;
+            must_be_served(s, 3)?;
+            s.end_session_of(CLIENT, leader)?;
+            s.wait(1_000)?;
+            must_be(s.clients[CLIENT].state != ClientState::Up, 49, "the client is disconnected")
+        });
+    }
+}
+
+#[test]
+fn an_observer_hears_the_voters_before_it_hears_its_master() {
+    scenario(&mastered(), "an observer waits for TCP", Invariant(62), |s| {
+        s.connect_to(3)?;
+        (0..10).try_for_each(|_| {
+            s.wait(1_000)?;
+            s.isolate(3);
+            s.wait(3_000)?;
+            s.heal();
+            s.within(4_000, 62, |s| s.write(b"on the same connection"))
+        })
+    });
+}
+
+#[test]
+fn the_preferred_voter_does_not_reach_the_other_follower() {
+    scenario(&Plan { preferred: Some(0), ..calm() }, "a priority needs reach", Invariant(69), |s| {
+        s.let_lead(2)?;
+        s.part(0, 1);
+        s.wait(30_000)?;
+        must_be((0..3).all(|it| s.serves(it)), 69, "all voters serve")?;
+        s.heal();
+        s.until_promised(&[69], "the preferred voter leads", |s| s.roles() == [0])
     });
 }
 

@@ -27,6 +27,9 @@ use crate::replica::{EnsembleSettings, Replica};
 const APACHE_EVERY_MS_MAX: u64 = 250;
 const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
 
+/// One slow answer raises the estimate of the round trip by no more.
+const ROUND_TRIP_RISE_MS: u64 = 10;
+
 /// With so many requests unanswered no more are sent.
 const UNANSWERED_MAX: usize = 256;
 
@@ -56,6 +59,8 @@ pub struct LeaseRequests {
     /// The next request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
     pub priority: u8,
+    pub reached_voters: u8,
+    pub round_trip_ms: u64,
 }
 
 struct LeaseRequest {
@@ -129,6 +134,7 @@ impl Leases {
             takes_back: false,
             shares_touches: true,
             priority: following.lease_requests.priority,
+            reached_voters: following.lease_requests.reached_voters,
             has_keeper_writes: true,
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
         };
@@ -164,9 +170,10 @@ impl Leases {
         let is_second_hand = following.leader() != leader;
         let lag_ms = if is_second_hand && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer {
-            let learners = following.master().learners_mut();
-            cx.steps.master(|out| learners.grant(link, terms, out));
+            cx.steps.master(|out| following.master().grant(link, terms, expiring.as_deref(), out));
         }
+        let (took_ms, round_trip_ms) = (cx.now.mono.millis_since(at), &mut following.lease_requests.round_trip_ms);
+        *round_trip_ms = took_ms.min(*round_trip_ms + ROUND_TRIP_RISE_MS);
         self.led = self.led.max(at.minus_ms(terms.age_ms));
         // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
         if !terms.shares_touches && mark("no touch waits for a leader that relays none") {

@@ -330,7 +330,7 @@ impl Member {
 
     /// Ends the role and closes its links. Clients stay.
     pub(super) fn end_role(&mut self, cx: &mut Context<'_>) {
-        if self.leads() {
+        if self.role.has_learners() {
             cx.steps.master(|out| self.role.learners().flush(out));
         }
         for step in cx.steps.end_role() {

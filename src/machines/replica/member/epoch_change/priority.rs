@@ -15,6 +15,8 @@ pub struct Priority {
     pub configured: u8,
     /// The operator has moved leadership away from this member, and it has not led since.
     pub is_waived: bool,
+    /// When this member next asks the voters, to know how many it reaches.
+    pub next_question: Instant,
     hand_overs: u32,
     last_hand_over: Instant,
 }

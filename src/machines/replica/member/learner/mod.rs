@@ -164,6 +164,7 @@ impl Member {
         let following = self.role.following();
         following.connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
         following.tick(cx);
+        self.count_reached_voters(cx);
         self.request_lease_when_due(cx);
         let is_apache = self.peers.has_met_plain_zab && self.leader_ability() == Ability::PlainZab;
         let following = self.role.following();
@@ -185,6 +186,23 @@ impl Member {
             Probe::Ask => self.voting.notify(server, &self.voting.election().question(), &self.settings, cx),
             Probe::GiveUp => self.leave_silent_leader("the leader does not answer", cx),
         }
+    }
+
+    /// A member that wants to lead must show that no follower would be left out.
+    fn count_reached_voters(&mut self, cx: &mut Context<'_>) {
+        const ASK_EVERY_MS: u64 = 1_000;
+        if self.priority.claimed() == 0 || self.settings.observer {
+            return;
+        }
+        let (now, others) = (cx.now.mono, || self.settings.view.voters().filter(|id| *id != self.settings.me));
+        if now >= self.priority.next_question {
+            self.priority.next_question = now.plus_ms(ASK_EVERY_MS);
+            others()
+                .for_each(|voter| self.voting.notify(voter, &self.voting.election().question(), &self.settings, cx));
+        }
+        self.voting.ask_silent_voters(cx);
+        let reached = others().filter(|id| self.voting.mesh().absence(*id, now).is_none()).count();
+        self.role.following().lease_requests.reached_voters = reached.try_into().unwrap_or(u8::MAX);
     }
 
     fn on_ping(&mut self, zxid: Zxid, cx: &mut Context<'_>) {

@@ -111,10 +111,17 @@ impl Member {
     fn judge_suspicion(&mut self, cx: &mut Context<'_>) {
         let (now, is_elector, following) = (cx.now.mono, self.is_elector(), self.role.following());
         let Suspicion { inquiry: Some(inquiry), shared_by } = &following.suspicion else { return };
-        let recovery_ms = RECOVERY_MS + self.voting.mesh().distance_ms();
+        let recovery_ms =
+            RECOVERY_MS + self.voting.mesh().distance_ms().max(4 * following.lease_requests.round_trip_ms);
         let has_recovered = |reached: Instant| now.millis_since(reached) >= recovery_ms;
         if let Some(reached) = inquiry.reached_source.filter(|_| following.is_live()) {
-            if has_recovered(reached) && mark("a dead link to a live leader is replaced") {
+            // An observer would lose its clients with its master. TCP may pause for as long as the network was away.
+            let away_ms = reached.millis_since(inquiry.since);
+            let waits = following.leader() != self.voting.leader()
+                && away_ms >= recovery_ms
+                && mark("an observer waits for TCP");
+            let pause_ms = if waits { away_ms + self.false_alarms.timeout_ms() } else { 0 };
+            if has_recovered(reached.plus_ms(pause_ms)) && mark("a dead link to a live leader is replaced") {
                 if following.leader() == self.voting.leader() {
                     self.voting.reappoint_leader();
                 }
