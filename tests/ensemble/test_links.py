@@ -1,6 +1,8 @@
 """Real members on long, thin and broken links. Needs root and /dev/net/tun."""
 
+import base64
 import contextlib
+import hashlib
 import json
 import os
 import socket
@@ -16,11 +18,13 @@ from client import wire
 
 pytestmark = [pytest.mark.isolated, pytest.mark.skipif(not relay.TUN.exists(), reason="this machine has no TUN device")]
 THREE = ["ringkeeper"] * 3
+SUPER = f"DigestAuthenticationProvider.superDigest=super:{base64.b64encode(hashlib.sha1(b'super:hush').digest()).decode()}\n"
 
 
 def run(cluster, member, *words):
-    process = cluster.command(member, *words)
-    return process.communicate()[0]
+    said = cluster.command(member, *words, "--user", "super").communicate()[0]
+    print(said)
+    return said
 
 
 def test_a_far_observer_keeps_its_client_and_its_link_through_a_loss():
@@ -37,13 +41,14 @@ def test_a_far_observer_keeps_its_client_and_its_link_through_a_loss():
             client.set("/n", b"on the same connection")
 
 
-def test_leadership_goes_to_the_near_voter_and_returns_by_priority():
+def test_leadership_goes_to_the_near_voter_and_returns_by_priority(monkeypatch):
     def round_trip_ms():
         return json.loads(run(cluster, cluster[1], "status", "--json"))["members"][2]["round_trip_ms"] or 0
 
-    with Isolated(THREE, tick=CALM_TICK) as cluster, relay.far(cluster, 200, member=cluster[3]):
-        wait_for("a follower finds the leader", lambda: "Server 1 leads" in run(cluster, cluster[2], "handover", "--to", 1), 30)
-        wait_for("status shows the distance", lambda: round_trip_ms() >= 200, 30)
+    monkeypatch.setenv("RINGKEEPER_PASSWORD", "hush")
+    with Isolated(THREE, tick=CALM_TICK, settings=SUPER) as cluster, relay.far(cluster, 200, member=cluster[3]):
+        wait_for("a follower finds the leader", lambda: "Server 1 leads" in run(cluster, cluster[2], "handover", "--to", 1), 15, pause=1)
+        wait_for("status shows the distance", lambda: round_trip_ms() >= 200, 15, pause=1)
         cluster[1].stop()
         assert cluster.leader() is cluster[2]
         cluster[1].settings += "ringkeeper.leaderPriority=1\n"

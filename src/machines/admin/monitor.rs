@@ -24,9 +24,6 @@ pub(super) fn for_each_metric(report: &Report, put: Put<'_>) {
     put(format_args!("server_state"), Value::Text(report.replica.server_state));
     if let Some(member) = inputs.member {
         put(format_args!("peer_state"), Value::Text(member.peer_state));
-        for (id, micros) in &member.round_trips_us {
-            put(format_args!("{id}_round_trip_ms"), Value::Real(*micros as f64 / 1e3));
-        }
         if let Some(leader) = member.leader.filter(|_| member.observes) {
             put(format_args!("observer_master_id"), Value::Whole(leader.0));
         }
