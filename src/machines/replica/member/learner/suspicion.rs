@@ -96,7 +96,9 @@ impl Member {
         }
         let Some(inquiry) = &mut following.suspicion.inquiry else { return };
         let is_looking = word.state == PeerState::Looking;
-        let is_replaced = !is_looking && (word.peer_epoch > epoch || word.peer_epoch == epoch && word.leader != leader);
+        // An observer's master may follow another leader than the observer has seen elected.
+        let has_rival = word.peer_epoch == epoch && word.leader != leader && source == leader;
+        let is_replaced = !is_looking && (word.peer_epoch > epoch || has_rival);
         if is_replaced || from == source && is_looking && Election::suspect_in(word).is_none() {
             return self.lose_leader("the leader is silent, and its epoch is over", cx);
         }
