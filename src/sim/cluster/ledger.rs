@@ -53,6 +53,8 @@ pub struct Ledger {
     roots: BTreeMap<Epoch, i64>,
     pub reigns: BTreeMap<Epoch, Reign>,
     committed: i64,
+    /// The last zxid that a leader has treated as committed. A follower's early commit may be ahead.
+    pub committed_by_leader: i64,
     pub commits: Commits,
     /// The first list of servers at 0, and each that was proposed at its zxid.
     quorum_rules: BTreeMap<i64, QuorumRule>,
@@ -71,6 +73,7 @@ impl Ledger {
             roots: BTreeMap::new(),
             reigns: BTreeMap::new(),
             committed: 0,
+            committed_by_leader: 0,
             commits,
             quorum_rules: BTreeMap::from([(0, quorum_rule.into())]),
             has_leaders: true,
@@ -292,7 +295,12 @@ impl Ledger {
         }
         self.reigns.insert(epoch, Reign { established: true, ..reign });
         let (initial, who) = (reign.initial, format!("the leader of {:#x}, member {},", epoch.0, reign.member));
-        self.on_claim(&who, initial)
+        self.on_leaders_claim(&who, initial)
+    }
+
+    pub fn on_leaders_claim(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
+        self.committed_by_leader = self.committed_by_leader.max(self.place(zxid));
+        self.on_claim(who, zxid)
     }
 
     /// A member treats everything up to `zxid` as committed. Returns the expired sessions whose end is committed with

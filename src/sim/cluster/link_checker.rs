@@ -171,7 +171,8 @@ impl PeerLinkChecker {
                 self.phase = SyncPhase::Live;
                 let ended = ledger.on_established(self.epoch)?;
                 // Another leader may have been established meanwhile. This one does not know its commits.
-                self.committed = if epoch_of(ledger.shown_most()) <= self.epoch { ledger.committed() } else { 0 };
+                self.committed =
+                    if epoch_of(ledger.shown_most()) <= self.epoch { ledger.committed_by_leader } else { 0 };
                 return Ok(ended);
             }
             PING if self.phase >= SyncPhase::Promised => {}
@@ -218,7 +219,7 @@ impl PeerLinkChecker {
     /// A commit within the synchronisation by a leader that is not established yet is no promise to anybody.
     fn on_commit(&mut self, zxid: i64, leader: &Standing, ledger: &mut Ledger) -> Result<Vec<Expired>, Failure> {
         if ledger.reigns.get(&self.epoch).is_some_and(|reign| reign.established) {
-            return ledger.on_claim(&format!("the leader, member {},", leader.member), zxid);
+            return ledger.on_leaders_claim(&format!("the leader, member {},", leader.member), zxid);
         }
         Ok(Vec::new())
     }

@@ -9,6 +9,7 @@ use ringkeeper_wire::base::{ConnId, Now, Origin, ShardId};
 use ringkeeper_wire::marks::mark;
 
 use super::Sabotage;
+use super::ledger::Ledger;
 use super::machine::Machine;
 use super::member::{Member, Stop};
 use super::world::{Cluster, Connection, MemberEvent, WorldEvent};
@@ -61,7 +62,9 @@ impl<M: Machine> Cluster<M> {
                 entry.changes.is_empty() && matches!(kind, Some(AnswerKind::Hangup | AnswerKind::Behind))
             };
             if through > before || !entries.iter().all(only_closes) {
-                let expired = self.ledger.on_claim(&format!("member {member}"), through)?;
+                let leads = self.members[member].server.as_ref().is_some_and(|it| it.machine.leads());
+                let claim = if leads { Ledger::on_leaders_claim } else { Ledger::on_claim };
+                let expired = claim(&mut self.ledger, &format!("member {member}"), through)?;
                 self.ended(expired)?;
             }
             if self.plan.is_standalone() {

@@ -284,9 +284,9 @@ fn the_best_candidate_returns_with_the_disk_of_another_ensemble() {
             // The others learn that member 3 is foreign before they see that vote.
             (0..2).for_each(|member| s.cut(2, member));
             [3, 0, 1].into_iter().try_for_each(|member| s.boot(member))?;
-            s.wait(2_000)?;
-            s.heal();
-            s.until_promised(&[39], "the three others have a leader", |s| s.epoch() > epoch)
+            s.wait(300)?;
+            s.heal_at_once();
+            s.within(600, 39, |s| s.until("the three others have a leader", |s| s.epoch() > epoch))
         },
     );
 }

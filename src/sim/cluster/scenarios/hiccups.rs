@@ -322,7 +322,7 @@ fn an_elected_server_opens_its_port_late() {
 
 #[test]
 fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
-    scenario(&calm(), "an early grant waits for a quorum", Invariant(4), |s| {
+    let story = |s: &mut Script| {
         let [leader, follower, other] = s.roles();
         s.dial_member(0, leader, 40_000)?;
         s.connect_to(follower)?;
@@ -330,7 +330,7 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         s.wait(100)?;
         s.until_tick(leader)?;
         s.wait(10)?;
-        // The second sync waits for the next round of pings, which the write overtakes.
+        // The write must not overtake the round of pings of the second sync.
         s.cut(follower, leader);
         let sync = Op::Sync { path: "/".into() };
         s.ask(0, vec![sync.clone(), sync, set(b"behind the syncs")]);
@@ -345,7 +345,8 @@ fn a_client_comes_to_a_leader_whose_commits_wait_behind_a_sync() {
         s.wait(300)?;
         s.heal();
         s.settle()
-    });
+    };
+    SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &story)));
 }
 
 #[test]

@@ -14,7 +14,7 @@ fn wide() -> Plan {
     Plan { segment_bytes: 4 << 20, backlog_bytes_max: Some(4 << 20), ..calm() }
 }
 
-fn must_be(is_so: bool, invariant: u8, what: &str) -> Step {
+pub(super) fn must_be(is_so: bool, invariant: u8, what: &str) -> Step {
     if is_so { Ok(()) } else { Err(broken!([invariant], "it is not so that {what}")) }
 }
 
@@ -155,13 +155,15 @@ fn a_session_ends_while_its_member_is_far_behind() {
 fn an_observer_hears_the_voters_before_it_hears_its_master() {
     scenario(&mastered(), "an observer waits for TCP", Invariant(62), |s| {
         s.connect_to(3)?;
-        (0..10).try_for_each(|_| {
-            s.wait(1_000)?;
-            s.isolate(3);
-            s.wait(3_000)?;
-            s.heal();
-            s.within(4_000, 62, |s| s.write(b"on the same connection"))
-        })
+        s.wait(1_000)?;
+        s.isolate(3);
+        s.wait(3_000)?;
+        s.heal_at_once();
+        let [_, one, other] = s.roles();
+        [one, other].into_iter().for_each(|master| s.part(3, master));
+        s.wait(2_000)?;
+        s.heal_at_once();
+        s.within(4_000, 62, |s| s.write(b"on the same connection"))
     });
 }
 

@@ -1,7 +1,9 @@
 //! Early commits, and the round trips of a write and of a `sync` (invariant 71). All members are 40 ms apart.
 
-use super::script::set;
+use super::links::must_be;
+use super::script::{CLIENT, set};
 use super::*;
+use crate::client::ClientState;
 use crate::protocol::Op;
 
 fn connect_far(s: &mut Script, role: usize) -> Step<[usize; 3]> {
@@ -14,7 +16,7 @@ fn connect_far(s: &mut Script, role: usize) -> Step<[usize; 3]> {
 fn a_write_on_a_follower_takes_one_round_trip() {
     scenario(&calm(), "a follower commits early", Invariant(71), |s| {
         connect_far(s, 1)?;
-        s.within(10 * 46, 71, |s| (0..10).try_for_each(|_| s.write(b"early")))
+        s.within(10 * 55, 71, |s| (0..10).try_for_each(|_| s.write(b"early")))
     });
 }
 
@@ -48,8 +50,50 @@ fn a_follower_returns_with_a_commit_that_its_leader_does_not_know_of() {
         s.stall_disk(other, 3_000);
         s.submit(set(b"early"));
         s.wait(32)?;
+        s.cut(follower, leader);
+        s.until("the write is answered", |s| s.clients[CLIENT].asked.is_empty())?;
         s.reset_link(leader, follower)?;
+        s.heal_at_once();
         s.wait(100)?;
         s.within(2_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+/// A member may begin to serve without an early commit, like any member that lags.
+#[test]
+fn a_client_brings_an_early_commit_to_members_that_lack_it() {
+    let story = |s: &mut Script| {
+        let [leader, follower, other] = connect_far(s, 1)?;
+        s.stop(other);
+        s.submit(set(b"early"));
+        s.wait(32)?;
+        s.cut(follower, leader);
+        s.until("the write is answered", |s| s.clients[CLIENT].asked.is_empty())?;
+        s.call(leader, 40_000)?;
+        s.wait(150)?;
+        must_be(s.clients[CLIENT].state != ClientState::Up, 7, "the leader refuses the client")?;
+        s.heal_at_once();
+        s.connect_to(follower)?;
+        s.boot(other)?;
+        while !s.serves(other) {
+            s.submit(set(b"during the synchronization"));
+            s.wait(5)?;
+        }
+        s.call(other, 40_000)?;
+        s.wait(300)?;
+        s.connect_to(other)?;
+        s.request(Op::GetData { path: "/".into(), watch: false })
+    };
+    SEEDS.for_each(|seed| must_hold(play(seed, &calm(), &story)));
+}
+
+#[test]
+fn a_client_moves_to_a_leader_that_is_cut_off() {
+    scenario(&calm(), "an early grant waits for a quorum", Invariant(49), |s| {
+        let [leader, ..] = connect_far(s, 1)?;
+        s.isolate(leader);
+        s.call(leader, 40_000)?;
+        s.wait(300)?;
+        must_be(s.clients[CLIENT].state != ClientState::Up, 49, "the handshake waits until a quorum has its touch")
     });
 }

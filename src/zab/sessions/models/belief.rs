@@ -86,10 +86,14 @@ struct State {
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Step {
     Wait,
+    /// A request that waits for the lease.
+    Touch,
     Request,
     Event,
     Move,
-    Report { is_answered: bool },
+    Report {
+        is_answered: bool,
+    },
     PingRound,
     Elect,
     Join,
@@ -105,8 +109,12 @@ impl Belief {
         i32::from(self.timeout) * STEP_MS as i32
     }
 
+    fn is_reported(&self, s: &State) -> bool {
+        NOW < Lease::life(slow(s.reported), self.timeout_ms()) || !self.has(Rule::LeaseNeedsReport)
+    }
+
     fn may_serve(&self, s: &State) -> bool {
-        (NOW < Lease::life(slow(s.reported), self.timeout_ms()) || !self.has(Rule::LeaseNeedsReport))
+        self.is_reported(s)
             && (NOW < Lease::window(slow(s.led), self.timeout_ms()) || !self.has(Rule::LeaseNeedsQuorum))
     }
 
@@ -178,6 +186,8 @@ impl Model for Belief {
     }
 
     fn actions(&self, s: &State, steps: &mut Vec<Step>) {
+        // Past L1 the connection is closed.
+        steps.extend(self.is_reported(s).then_some(Step::Touch));
         // The commit may wait behind bulk data for any time. A lease that overtakes it closes the connection.
         if s.is_expired {
             let is_renewed = s.link == Link::Deposed || !self.has(Rule::NamesExpiries);
@@ -199,6 +209,7 @@ impl Model for Belief {
     fn next_state(&self, &(mut s): &State, step: Step) -> Option<State> {
         match step {
             Step::Wait => self.wait(&mut s),
+            Step::Touch => (s.touched, s.has_news, s.unshared) = (0, true, s.unshared.or(Some(0))),
             Step::Request => (s.answered, s.touched, s.has_news, s.unshared) = (0, 0, true, s.unshared.or(Some(0))),
             Step::Event => s.answered = 0,
             Step::Move => {
