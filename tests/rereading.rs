@@ -45,15 +45,19 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     let mut members = ensemble();
     let [(old, admin), others @ ..] = &mut members[..] else { unreachable!("there are three") };
     let (dirs, client) = (DataDirs::new(&old.data, &old.data), old.client().await);
-    let epoch = client.create("/before", b"", OPEN).await.unwrap().0.czxid >> 32;
+    client.create("/before", b"", OPEN).await.unwrap();
     others.iter().for_each(|(other, _)| other.signal(Signal::STOP));
     let unanswered = client.create(LOST, b"", OPEN);
     wait_for("the leader logs it", || {
         let journal = dirs.segments().ok()?.into_iter().filter_map(|it| fs::read(dirs.segment_path(it)).ok());
         journal.into_iter().find(|bytes| bytes.windows(LOST.len()).any(|it| it == LOST.as_bytes()))
     });
-    old.signal(Signal::STOP);
     others.iter_mut().for_each(|(other, _)| _ = other.child.kill().and_then(|()| other.child.wait()).unwrap());
+    // Only after a restart can a member not undo a proposal in memory.
+    old.child.kill().and_then(|()| old.child.wait()).unwrap();
+    old.launch();
+    wait_for("it has read its disk", || shows(*admin, "looking_count 1").then_some(()));
+    old.signal(Signal::STOP);
     others.iter_mut().for_each(|(other, _)| other.launch());
     wait_for("the others serve", || others.iter().all(|it| shows(it.1, "ringkeeper_has_leader 1")).then_some(()));
 
@@ -66,11 +70,8 @@ async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
     fs::remove_file(pipe).unwrap();
     drop(writer);
     wait_for("it follows", || shows(*admin, "ringkeeper_has_leader 1").then_some(()));
-    // The proposal is cut off. A client that is still connected gets its write in a later epoch.
-    let created = unanswered.await.ok().map(|(stat, _)| stat);
-    let found = old.client().await.check_stat(LOST).await.unwrap();
-    assert!(found.is_none_or(|stat| stat.czxid >> 32 > epoch), "{found:?}");
-    assert!(created.is_none() || created == found, "{created:?} {found:?}");
+    assert!(unanswered.await.is_err());
+    assert_eq!(old.client().await.check_stat(LOST).await.unwrap(), None);
     for (mut server, _) in members {
         server.child.kill().and_then(|()| server.child.wait()).unwrap();
         fs::remove_dir_all(&server.data).unwrap();
