@@ -35,18 +35,26 @@ pub fn restore(background: &[usize]) {
     }
     pinned.retain(|id, _| threads.contains(id));
     let (mut moved, mut lost) = (0, BTreeSet::<usize>::new());
+    let mut unknown = Vec::new();
     for id in threads {
         let thread = Pid::from_raw(id);
         let Ok(has) = affinity::mask_of(thread) else { continue };
         match pinned.get_mut(&id) {
             None if has == background => _ = pinned.insert(id, Pinned { wanted: has.clone(), had: has }),
+            None => unknown.push((id, has)),
             Some(it) if has != it.wanted => {
                 moved += usize::from(has != it.had);
                 it.had = affinity::bind(thread, &it.wanted).and_then(|()| affinity::mask_of(thread)).unwrap_or(has);
                 lost.extend(it.wanted.iter().filter(|cpu| !it.had.contains(cpu)));
             }
-            _ => {}
+            Some(_) => {}
         }
+    }
+    // These were too young to have been seen on the background CPUs.
+    for (id, has) in unknown.into_iter().filter(|_| moved > 0 && !background.is_empty()) {
+        let thread = Pid::from_raw(id);
+        let had = affinity::bind(thread, background).and_then(|()| affinity::mask_of(thread)).unwrap_or(has);
+        pinned.insert(id, Pinned { wanted: background.to_vec(), had });
     }
     if moved > 0 && lost.is_empty() {
         tracing::info!(threads = moved, "threads had lost their CPUs, and are bound to them again");
