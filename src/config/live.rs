@@ -139,7 +139,7 @@ impl Config {
 
     #[doc(hidden)]
     pub fn commits_early(&self) -> bool {
-        super::value::strict_bool(self.value("ringkeeper.earlyCommit")) != Some(false)
+        super::value::strict_bool(self.value("ringkeeper.earlyCommit")) == Some(true)
     }
 
     #[doc(hidden)]

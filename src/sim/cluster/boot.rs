@@ -96,7 +96,11 @@ impl<M: Machine> Cluster<M> {
                 snapshots_by_bytes: self.plan.snapshots_by_bytes,
                 // Until `tend_history` runs, nothing would answer the purge.
                 spares_history: false,
-                early_commit_from_us: Some(if self.plan.is_scripted { 2_000 } else { 0 }),
+                early_commit_from_us: if self.plan.is_scripted {
+                    Some(2_000)
+                } else {
+                    (self.options.seed % 2 == 1).then_some(0)
+                },
                 leader_priority: u8::from(self.plan.preferred == Some(member)),
                 backlog_bytes_max: self.plan.backlog_bytes_max.unwrap_or(limits::BACKLOG_BYTES_MAX),
                 election_hold_ms: limits::ELECTION_HOLD_MS,

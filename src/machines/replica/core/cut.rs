@@ -120,6 +120,7 @@ impl Storage {
     pub fn begin_rewind(&mut self, to: Zxid, epoch: Epoch) -> bool {
         let last = self.journal.last_durable();
         // Within its epoch a leader may still count this member's acknowledgements, and sends the proposals again.
+        // Some of them may have been committed early.
         let is_dead = to < last && Epoch::of(last) < epoch;
         let is_plain = self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
         if self.can_rewind
