@@ -106,6 +106,23 @@ fn a_firewall_forgets_the_link_to_the_leader() {
 }
 
 #[test]
+fn a_far_follower_is_cut_off_for_seconds() {
+    scenario(&calm(), "a long cut needs no recovery time", Invariant(62), |s| {
+        let [_, follower] = s.roles();
+        s.connect_to(follower)?;
+        s.place(follower, 200, None);
+        s.wait(3_000)?;
+        s.isolate(follower);
+        for (wire, _) in s.network.of_member(follower) {
+            (0..2).for_each(|side| s.kill_end(wire, side));
+        }
+        s.wait(4_000)?;
+        s.heal_at_once();
+        s.within(3_100, 62, |s| s.write(b"on a new link"))
+    });
+}
+
+#[test]
 fn the_leader_dies_and_each_dial_takes_long() {
     scenario(&calm(), "a slow dial goes on", Invariant(40), |s| {
         let [leader, next, far] = s.roles();

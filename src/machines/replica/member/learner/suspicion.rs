@@ -7,6 +7,7 @@ use ringkeeper_wire::base::{Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Election;
+use ringkeeper_zab::sessions::Ability;
 
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
@@ -19,6 +20,9 @@ const WORD_MS: u64 = 3 * ASK_EVERY_MS;
 
 /// How long TCP gets to recover once the network works again, beside the time that distance takes.
 const RECOVERY_MS: u64 = 200;
+
+/// After so long a cut, TCP's next attempt is seconds away.
+const BACKED_OFF_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub struct Suspicion {
@@ -123,7 +127,15 @@ impl Member {
                 && away_ms >= recovery_ms
                 && mark("an observer waits for TCP");
             let pause_ms = if waits { away_ms + self.false_alarms.timeout_ms() } else { 0 };
-            if has_recovered(reached.plus_ms(pause_ms)) && mark("a dead link to a live leader is replaced") {
+            // A new link to the leader costs no client, and is quicker than such a pause.
+            let is_wait_in_vain = away_ms >= BACKED_OFF_MS
+                && following.leader() == self.voting.leader()
+                && following.learner.leader_ability() >= Ability::TakesBack
+                && now.millis_since(reached) >= ASK_EVERY_MS
+                && mark("a long cut needs no recovery time");
+            if (is_wait_in_vain || has_recovered(reached.plus_ms(pause_ms)))
+                && mark("a dead link to a live leader is replaced")
+            {
                 if following.leader() == self.voting.leader() {
                     self.voting.reappoint_leader();
                 }
