@@ -377,9 +377,9 @@ impl<M: Machine> Cluster<M> {
         self.liveness.busy = true;
         let end = self.now + 60_000_000;
         while last(self) < epoch.next().next() && self.now < end {
-            self.run_until(self.now + 100_000)?;
+            self.write_into_next_epoch()?;
         }
-        self.run_until(self.now + 2_000_000)?;
+        (0..20).try_for_each(|_| self.write_into_next_epoch())?;
         (self.liveness.busy, self.liveness.moving) = (false, Vec::new());
         if last(self) < epoch.next().next() {
             return Err(broken!([46], "after a minute of writes the epoch is still {:#x}", last(self).0));
@@ -388,6 +388,12 @@ impl<M: Machine> Cluster<M> {
             0 => Ok(()),
             count => Err(broken!([46], "{count} connections ended, or were of no use, for a new epoch")),
         }
+    }
+
+    /// A used-up epoch may wait for a learner for initLimit. At full speed, checking those writes would take minutes.
+    fn write_into_next_epoch(&mut self) -> Result<(), Failure> {
+        self.liveness.busy = (self.ledger.shown_most() as u32) < self.plan.epoch_txns_max + 2_000;
+        self.run_until(self.now + 100_000)
     }
 
     /// Clients that only send pings must keep their sessions, on any member (invariant 19).
