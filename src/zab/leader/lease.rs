@@ -219,14 +219,14 @@ impl Leader {
     }
 
     /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed,
-    /// unless it waits for that itself.
+    /// unless it waits for that itself. Its answer names the last proposal, which is the session's move.
     #[doc(hidden)]
     pub fn answer_when_committed(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
-        match self.learners.get_mut(link) {
-            Some(learner) if learner.is_ringkeeper && !learner.reports.awaits_moves() => {
-                learner.syncs.answer(self.last_proposed, None, answer.to_bytes())
-            }
-            _ => self.answer_in_order(link, answer, out),
+        let named = Packet { zxid: self.last_proposed, ..answer.clone() };
+        match self.learners.get_mut(link).filter(|learner| learner.is_ringkeeper) {
+            Some(learner) if learner.reports.awaits_moves() => self.learners.send(link, &named, out),
+            Some(learner) => learner.syncs.answer(self.last_proposed, None, named.to_bytes()),
+            None => self.answer_in_order(link, answer, out),
         }
     }
 

@@ -196,6 +196,8 @@ pub struct Learner {
     writer_notes: Option<Vec<u8>>,
     /// `None` until the summary is sent. Then the relays that the owner has not taken yet.
     relays: Option<Vec<Touches>>,
+    /// The moves that the answers in the last bytes have named, in ascending order.
+    own_moves: Vec<Zxid>,
     #[doc(hidden)]
     pub stamp: Stamp,
     /// The owner still has the clients of its last link.
@@ -236,6 +238,7 @@ impl Learner {
             granted: None,
             writer_notes: None,
             relays: None,
+            own_moves: Vec::new(),
             stamp: Stamp::default(),
             holds_clients: false,
             grants: VecDeque::new(),
@@ -308,6 +311,7 @@ impl Learner {
 
     /// Bytes from the leader.
     pub fn on_bytes(&mut self, bytes: &[u8], now: Instant, out: &mut Vec<LearnerEffect>) {
+        self.own_moves.clear();
         self.timeout.on_received(now);
         if self.stage == LearnerStage::Streaming {
             return out.push(LearnerEffect::Stream { bytes: Bytes::copy_from_slice(bytes) });
@@ -445,6 +449,8 @@ impl Learner {
                     self.granted = Some(Terms::of_answer(data));
                     self.grants.truncate(GRANTS_MAX - 1);
                     self.grants.push_back(packet.data.clone().unwrap_or_default());
+                } else if packet.zxid > Zxid::ZERO {
+                    self.own_moves.push(packet.zxid);
                 }
                 out.push(LearnerEffect::Revalidated { session, valid });
                 Ok(())
@@ -657,6 +663,12 @@ impl Learner {
     #[inline]
     pub fn take_relays(&mut self) -> Vec<Touches> {
         self.relays.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Whether the leader has just said that this move is of a handshake at this server.
+    #[doc(hidden)]
+    pub fn is_own_move(&self, zxid: Zxid) -> bool {
+        self.own_moves.binary_search(&zxid).is_ok()
     }
 
     /// For the oldest answer to a request for a lease: the sessions whose end the leader has proposed. `None` if there

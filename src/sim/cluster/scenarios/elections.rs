@@ -157,7 +157,7 @@ fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
 
 #[test]
 fn two_handshakes_of_a_session_wait_at_one_member_before_an_election() {
-    scenario(&calm(), "a member knows the order of its own handshakes", Invariant(57), |s| {
+    scenario(&calm(), "an answer names its move", Invariant(57), |s| {
         let [leader, _, follower] = s.roles();
         s.connect_to(leader)?;
         s.wait(200)?;
@@ -170,6 +170,23 @@ fn two_handshakes_of_a_session_wait_at_one_member_before_an_election() {
         s.wait(300)?;
         s.stop(leader);
         s.within(1_000, 57, |s| s.write(b"on the second connection"))
+    });
+}
+
+#[test]
+fn a_client_moves_on_to_a_member_that_lacks_its_last_move() {
+    scenario(&calm(), "an answer names its move", Invariant(57), |s| {
+        let [leader, other, follower] = s.roles();
+        s.connect_to(other)?;
+        s.wait(200)?;
+        s.cut(leader, follower);
+        s.connect_to(leader)?;
+        s.call(follower, 10_000)?;
+        s.wait(20)?;
+        s.heal_at_once();
+        s.wait(300)?;
+        s.stop(leader);
+        s.within(1_000, 57, |s| s.write(b"on the last connection"))
     });
 }
 

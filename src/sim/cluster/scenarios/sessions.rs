@@ -112,13 +112,12 @@ fn a_handshake_is_granted_after_two_later_ones() {
         s.call(slow, 40_000)?;
         s.wait(50)?;
         s.connect_to(home)?;
-        // While the third handshake waits, its member logs two moves, and cannot tell which is the last.
-        s.cut(home, leader);
-        s.call(home, 40_000)?;
+        s.connect_to(home)?;
+        s.wait(100)?;
+        // Its member learns of the late move only during the election.
+        s.pause_for(home, 250);
         s.until_mark("an abandoned handshake is granted")?;
-        s.heal();
-        s.wait(1_000)?;
-        s.lose_leader(Stop::Kill)
+        s.lose_leader_now(Stop::Kill)
     });
 }
 

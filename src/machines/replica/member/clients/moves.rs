@@ -40,12 +40,11 @@ impl Moves {
         None
     }
 
-    /// A connection of this member has got the session. `move_count`: its moves since that was asked for. One is its
-    /// own; of several, the last may be another's.
-    pub fn on_granted(&mut self, session: SessionId, move_count: u32) {
-        match move_count {
-            1 => self.forget(session),
-            _ => _ = self.doubts.insert(session, Doubt::Unknown),
+    /// A connection of this member has got the session. `is_newest`: the session's last move is known to be its own.
+    pub fn on_granted(&mut self, session: SessionId, is_newest: bool) {
+        match is_newest {
+            true => self.forget(session),
+            false => _ = self.doubts.insert(session, Doubt::Unknown),
         }
     }
 

@@ -154,15 +154,8 @@ impl Member {
         let (Revalidated { session, valid }, following) = (answer, self.role.following());
         let Some(handshake) = self.requests.take_handshake(session, State::Sent) else { return };
         let Handshake { requester, timeout_ms, move_count, last_move, .. } = handshake;
-        // This handshake's move casts no doubt on the later handshakes here.
-        self.requests.for_handshakes(session, |later| {
-            if valid
-                && (move_count, later.move_count) == (1, 1)
-                && mark("a member knows the order of its own handshakes")
-            {
-                later.move_count = 0;
-            }
-        });
+        // A leader before 0.4 names no move. Then the last of several may be another member's.
+        let is_newest = move_count == 1 || following.learner.is_own_move(last_move) && mark("an answer names its move");
         let core = &mut *cx.core;
         match (requester, valid, core.sessions.table.contains(session)) {
             (Requester::Client(origin), true, true) => {
@@ -176,7 +169,7 @@ impl Member {
                 } else {
                     core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
                 }
-                self.moves.on_granted(session, move_count);
+                self.moves.on_granted(session, is_newest);
             }
             // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
             (Requester::Client(origin), false, false) => core.answer(origin, AnswerKind::Refused),
