@@ -85,11 +85,12 @@ def measure(ensemble, writers, how, whom, seconds):
 
 def series(kind, options):
     settings = relay.TLS if options.round_trip_ms else ""
-    with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, heap="1500m") as ensemble, contextlib.ExitStack() as stack:
+    jvm = [] if kind == "ringkeeper" else ["-Xms3g", "-Xmx3g", "-Xmn400m"]
+    with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, jvm=jvm) as ensemble, contextlib.ExitStack() as stack:
         with ensemble.leader().connect() as client:
             client.create("/n")
             if options.znodes:
-                client.load("/tree", options.znodes)
+                client.load("/tree", options.znodes, fanout=200)
         if options.round_trip_ms:
             stack.enter_context(relay.far(ensemble, options.round_trip_ms))
         writers = [Writer(member, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
