@@ -105,7 +105,7 @@ fn the_next_leader_grants_a_longer_timeout_than_one_that_is_cut_off_knows() {
 #[test]
 fn a_handshake_is_granted_after_two_later_ones() {
     scenario(&calm(), "an abandoned handshake is granted", Invariant(57), |s| {
-        let [leader, home, slow] = s.roles();
+        let [_, home, slow] = s.roles();
         s.connect_to(home)?;
         s.wait(50)?;
         s.pause_for(slow, 300);
@@ -150,6 +150,29 @@ fn a_local_session_reconnects_while_its_write_waits_for_the_disks() {
     for home in 0..2 {
         scenario(&plan, "a local session waits for its writes", Invariant(6), |s| look_for_a_slow_write(s, home, home));
     }
+}
+
+#[test]
+fn a_restore_begins_while_a_local_session_reconnects() {
+    let plan = Plan { local_sessions: true, ..calm() };
+    scenario(&plan, "no grant leaves during a restore", Invariant(33), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.write(b"in the backup")?;
+        s.snapshot(leader)?;
+        let backup = s.take_backup(leader).ok_or("the leader's state is not committed")?;
+        s.isolate(leader);
+        s.submit(set(b"unanswered"));
+        s.wait(10)?;
+        s.call(leader, 40_000)?;
+        s.wait(10)?;
+        s.send_backup(leader, backup)?;
+        s.slow_down_disk(leader, 60);
+        s.until_tick(leader)?;
+        s.wait(5)?;
+        s.heal_at_once();
+        s.wait(1_000)
+    });
 }
 
 #[test]

@@ -51,6 +51,10 @@ impl Grants {
     /// `led`: of the lease. A quorum that has followed since a handshake has its touch (rule L4), and has confirmed the
     /// syncs behind which commits may have waited that the client has seen elsewhere.
     pub fn tick(&mut self, led: Instant, requests: &Requests, cx: &mut Context<'_>) {
+        // A restore ends all sessions, and the zxid of the backup is not committed yet.
+        if cx.core.restore.is_under_way() && !self.local.is_empty() && mark("no grant leaves during a restore") {
+            self.local.drain(..).for_each(|it| cx.core.answer_now(it.origin, AnswerKind::Hangup, cx.out));
+        }
         for connect in std::mem::take(&mut self.local) {
             self.grant_local(&connect, requests, cx);
         }
