@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use ringkeeper_state::listings::{Claim, Listed, Listings, Slice};
 use ringkeeper_state::mail::metrics::Metrics;
-use ringkeeper_state::tree::{Children, ReadPoint, Seen, Znode};
+use ringkeeper_state::tree::{Children, PREFETCHED, ReadPoint, Seen, Znode};
 use ringkeeper_state::watch::{Mode, WatchTable};
 use ringkeeper_wire::base::{ConnId, ErrorCode, Instant, SessionId, Stat, path};
 use ringkeeper_wire::codec::extension::{Details, Extension, Filter, List, ListForm, Read, UNKNOWN_OPTIONS};
@@ -143,12 +143,16 @@ impl<'a> Reading<'a> {
     ///
     /// Errors: that of the whole request.
     pub fn advance(&mut self, record: &Reader<'_>) -> Result<bool, ErrorCode> {
+        let mut fetched_to = 0;
         while self.cost < self.cost_max {
             let outcome = match (self.progress.list.take(), self.progress.stage) {
                 (Some(list), _) => self.continue_list(list).map(|rest| self.progress.list = rest),
                 (None, Stage::Single) => return Ok(true),
                 (None, Stage::Checking) => self.next_op(record).map(|op| self.check(op)),
                 (None, Stage::Answering) => {
+                    if self.progress.at >= fetched_to {
+                        fetched_to = self.prefetch(record);
+                    }
                     let Some((code, read)) = self.next_op(record)? else {
                         reply::multi_end(&mut self.progress.reply.writer());
                         return Ok(true);
@@ -161,6 +165,18 @@ impl<'a> Reading<'a> {
             outcome.or_else(|error| self.fail(error))?;
         }
         Ok(false)
+    }
+
+    /// Fetches the znodes of the next reads, as far as they are ZooKeeper's. Returns where they end in the record.
+    fn prefetch(&self, record: &Reader<'_>) -> usize {
+        let mut rest = Reader::new(&record.rest()[self.progress.at..]);
+        let paths = std::iter::from_fn(|| {
+            let (code, _done, _error) = (rest.i32().ok()?, rest.bool().ok()?, rest.i32().ok()?);
+            let path = OpCode::is_path_read(code).then(|| rest.buffer())?.ok()?;
+            rest.bool().ok().and(path)
+        });
+        self.view.tree.prefetch(paths.take(PREFETCHED));
+        record.rest().len() - rest.rest().len()
     }
 
     fn next_op<'r>(&mut self, record: &Reader<'r>) -> Result<Option<(i32, Read<'r>)>, ErrorCode> {

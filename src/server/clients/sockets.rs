@@ -303,14 +303,16 @@ impl ClientSockets {
 
     /// Carries out all effects in `out` except the mail.
     pub fn flush(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
-        let fresh = out.dirty.len();
-        for id in self.unsent.drain(..) {
-            if let Some(conn) = get(&mut self.conns, id) {
-                conn.unsent = false;
-                out.dirty.push(id);
+        if !self.unsent.is_empty() {
+            let fresh = out.dirty.len();
+            for id in self.unsent.drain(..) {
+                if let Some(conn) = get(&mut self.conns, id) {
+                    conn.unsent = false;
+                    out.dirty.push(id);
+                }
             }
+            out.dirty.rotate_left(fresh); // Those that have waited come first.
         }
-        out.dirty.rotate_left(fresh); // Those that have waited come first.
         if out.dirty.len() > EVENT_SENDS_PER_TURN {
             self.postpone_events(&mut out.dirty, machine);
         }

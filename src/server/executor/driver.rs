@@ -82,6 +82,17 @@ pub struct ReplicaSide<R> {
     pub writer_log: Option<Arc<WriterLog>>,
 }
 
+impl<R: ReplicaMachine> ReplicaSide<R> {
+    /// Whether another thread has news for the replica.
+    fn has_news(&self) -> bool {
+        self.disk.has_news()
+            || self.calls.has_pending()
+            || self.from_shards.iter().any(Inbox::has_mail)
+            || self.stretches.as_ref().is_some_and(Stretches::has_news)
+            || self.peers.as_ref().is_some_and(Peers::has_news)
+    }
+}
+
 pub struct Driver<S, R> {
     shard: Option<ShardSide<S>>,
     replica: Option<ReplicaSide<R>>,
@@ -90,6 +101,8 @@ pub struct Driver<S, R> {
     engine: Engine,
     ticker: Timer,
     tick_due: bool,
+    /// The poller has reported something for the replica. A turn that only serves reads leaves the replica alone.
+    replica_due: bool,
     spin_micros: u64,
     events: Vec<Ready>,
     arrived: Vec<Arrival>,
@@ -175,6 +188,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             engine,
             ticker,
             tick_due: false,
+            replica_due: true,
             spin_micros,
             events: Vec::new(),
             arrived: Vec::new(),
@@ -206,7 +220,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 self.publish_load(&mut meter, now.mono);
             }
             let busy = self.turn(now, phase);
-            self.replica.iter_mut().for_each(|replica| replica.disk.note_writer.update(replica.machine.ledger()));
             if self.has_ended(now, phase) {
                 return;
             }
@@ -267,6 +280,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 machine.refuse_writes(audit_log.is_full());
             }
             let mut take_mail = |machine: &mut S, out: &mut shard::Effects| {
+                if self.shard_mail.is_empty() && !from_replica.as_ref().is_some_and(Inbox::has_mail) {
+                    return false;
+                }
                 let remote = from_replica.iter_mut().flat_map(Inbox::drain);
                 self.shard_mail.drain(..).chain(remote).map(|mail| machine.on_mail(mail, now, out)).count() > 0
             };
@@ -285,7 +301,14 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         {
             self.stop.enter(Phase::Quiescing);
         }
-        busy |= self.exchange(now);
+        if std::mem::take(&mut self.replica_due)
+            || self.work_left
+            || phase != Phase::Running
+            || !self.shard_out.mail.is_empty()
+            || self.replica.as_ref().is_some_and(ReplicaSide::has_news)
+        {
+            busy |= self.exchange(now);
+        }
         if let Some(shard) = &mut self.shard {
             if let Some(logins) = &shard.logins {
                 self.shard_out.logins.drain(..).for_each(|order| logins.submit(order));
@@ -323,11 +346,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     fn dispatch_events(&mut self) {
         for ready in self.events.drain(..) {
             match ready.token {
-                WAKE => {}
+                WAKE => self.replica_due = true,
                 ALARM => self.shard.iter_mut().for_each(|shard| shard.sockets.on_alarm()),
                 TICK => {
                     self.ticker.clear();
-                    self.tick_due = true;
+                    (self.tick_due, self.replica_due) = (true, true);
                 }
                 ACCEPT => {
                     if let Some(acceptor) = self.shard.as_mut().and_then(|shard| shard.acceptor.as_mut()) {
@@ -337,6 +360,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 token if peers::is_ours(token) => {
                     if let Some(peers) = self.replica.as_mut().and_then(|replica| replica.peers.as_mut()) {
                         peers.on_ready(ready);
+                        self.replica_due = true;
                     }
                 }
                 _ => {
@@ -358,6 +382,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 let why = "a core that serves clients has not worked for too long: is its processor shared or stopped?";
                 self.stop.halt(why.to_owned());
             }
+            replica.host.on_durable(replica.machine.last_durable());
             if let Some(facts) = replica.host.take() {
                 replica.machine.on_host(facts);
             }
@@ -392,7 +417,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if let Some(peers) = &mut replica.peers {
             busy |= peers.receive(&mut replica.machine, &self.engine.poller, now, out);
         }
-        if self.replica_backlog.is_empty() {
+        if self.replica_backlog.is_empty() && !replica.from_shards.is_empty() {
             self.replica_backlog.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
         }
         if let Some(ShardSide { to_replica: Route::Local, .. }) = &self.shard {
@@ -431,6 +456,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         replica.machine.on_turn_end(now, out);
         self.carry_out_replica(now);
+        self.replica.iter_mut().for_each(|replica| replica.disk.note_writer.update(replica.machine.ledger()));
         self.deliver_to_shards();
         if let Some(shard) = &mut self.shard {
             for mail in self.shard_mail.drain(..) {
@@ -573,16 +599,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 || shard.logins.as_ref().is_some_and(Logins::has_news)
                 || (phase > Phase::Starting && shard.acceptor.as_ref().is_some_and(Acceptor::has_pending))
         });
-        let replica_has = self.replica.as_ref().is_some_and(|replica| {
-            replica.disk.has_news()
-                || replica.calls.has_pending()
-                || replica.from_shards.iter().any(Inbox::has_mail)
-                || replica.stretches.as_ref().is_some_and(Stretches::has_news)
-        });
         // A new phase is news, too, even if this executor has caused it.
         shard_has
-            || replica_has
-            || self.peers().is_some_and(Peers::has_news)
+            || self.replica.as_ref().is_some_and(ReplicaSide::has_news)
             || self.stop.phase() != phase
             || (phase == Phase::Quiescing && self.stop.all_quiet() && !self.saw_all_quiet)
     }
@@ -612,6 +631,10 @@ impl ShardMail {
     /// Delivers all mail, or none while the mailbox of one shard has no room. Mail for the shard on this executor goes
     /// to `local`. Returns the number of messages to the others.
     pub fn deliver(&mut self, local: &mut Vec<ToShard>) -> usize {
+        if self.backlog() == 0 {
+            local.append(&mut self.local);
+            return 0;
+        }
         let sent = send_together(self.routes.iter_mut().filter_map(|route| match route {
             Route::Local => None,
             Route::Remote(outbox) => Some(outbox),

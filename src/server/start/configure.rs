@@ -96,6 +96,7 @@ fn boot_and_serve(
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
     host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
+    let board = setup.host.clone();
     let extras = Extras {
         packs_journal: config.journal.pack_journal,
         history_settings: Some(effective.clone()),
@@ -125,7 +126,7 @@ fn boot_and_serve(
             }
             let read = || boot(dirs, found, config, kerberos.as_deref(), shard_count, now);
             let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
-            if let Err(error) = history::start(config, &machines, &effective) {
+            if let Err(error) = history::start(config, &machines, &effective, &board) {
                 tracing::warn!(code = "RK1302", %error, "cannot start the history's thread: the purge spares no history");
                 booted.replica.spare_history(false);
             }

@@ -13,7 +13,11 @@ use ringkeeper_state::journal::{Reach, SegmentId, Standing};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::WallMs;
 
+use super::host::Board;
+
 const TICK: Duration = Duration::from_millis(200);
+/// The pause while nothing is written or left to index. The next write ends it.
+const IDLE: Duration = Duration::from_secs(1);
 
 /// A server is calm after so many ticks with few transactions each. A busy one leaves the indexing to the first query.
 const CALM_TICKS: u32 = 10;
@@ -44,7 +48,7 @@ struct Keeper {
 }
 
 /// The thread lives as long as the process.
-pub fn start(config: &Config, machines: &Machines, effective: &Effective) -> io::Result<()> {
+pub fn start(config: &Config, machines: &Machines, effective: &Effective, board: &Board) -> io::Result<()> {
     let mut keeper = Keeper {
         machines: machines.clone(),
         effective: effective.clone(),
@@ -63,11 +67,17 @@ pub fn start(config: &Config, machines: &Machines, effective: &Effective) -> io:
         ringkeeper_sys::priority::lower();
         keeper.read_backups();
         loop {
+            let before = keeper.last;
             runtime.block_on(keeper.tick());
-            std::thread::sleep(TICK);
+            match before.is_some() && before == keeper.last && keeper.indexing.1.is_none() {
+                true => std::thread::park_timeout(IDLE),
+                false => std::thread::sleep(TICK),
+            }
         }
     };
-    std::thread::Builder::new().name("history".to_owned()).spawn(run).map(drop)
+    let started = std::thread::Builder::new().name("history".to_owned()).spawn(run)?;
+    board.history.get_or_init(|| started.thread().clone());
+    Ok(())
 }
 
 impl Keeper {

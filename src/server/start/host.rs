@@ -8,13 +8,16 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use ringkeeper_config::memory::{available, meminfo};
 use ringkeeper_config::{Config, LIVE_KEYS, Machine};
 use ringkeeper_state::mail::HostFacts;
+use ringkeeper_wire::base::Zxid;
 use rustix::process::{Resource, getrlimit, getuid};
 
 use super::certificates::Certificates;
@@ -42,9 +45,18 @@ pub struct Board {
     facts: Mutex<Option<HostFacts>>,
     /// The lines of conf that SIGHUP has set.
     retuned: Mutex<Vec<(&'static str, String)>>,
+    /// The history's thread, which rests while the journal does.
+    pub(super) history: OnceLock<thread::Thread>,
+    durable: AtomicI64,
 }
 
 impl Board {
+    pub(crate) fn on_durable(&self, zxid: Zxid) {
+        if self.durable.swap(zxid.0, Relaxed) != zxid.0 {
+            self.history.get().inspect(|thread| thread.unpark());
+        }
+    }
+
     fn post(&self, mut facts: HostFacts) {
         for (key, value) in self.retuned.lock().expect("no holder panics").iter() {
             facts.configuration.iter_mut().filter(|line| line.0 == *key).for_each(|line| line.1.clone_from(value));

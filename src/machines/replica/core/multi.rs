@@ -6,6 +6,7 @@
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_state::mail::{Body, Changes, Submit};
 use ringkeeper_state::prep::Prep;
+use ringkeeper_state::tree::PREFETCHED;
 use ringkeeper_wire::base::{ErrorCode, Now};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
@@ -122,16 +123,16 @@ impl Core {
             }
             _ => None,
         });
-        self.tree.prefetch_multi(ops);
         changes.reserve(ops.len());
         match failed {
             Some((at, code)) => {
                 let known = refusal.filter(|_| code == ErrorCode::SessionExpired);
                 encode_failed_slots(&mut slots, at, known.unwrap_or(code), ops.len());
             }
-            None => ops.iter().for_each(|op| {
+            None => ops.chunks(PREFETCHED).for_each(|ops| {
+                self.tree.prefetch_multi(ops);
                 // As with every transaction of a leader: the digest tells whether all is well.
-                let _ = self.apply_slot(header, op, changes, &mut slots);
+                ops.iter().for_each(|op| _ = self.apply_slot(header, op, changes, &mut slots));
             }),
         }
         multi_end(&mut Writer(&mut slots));

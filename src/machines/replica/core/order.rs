@@ -81,13 +81,16 @@ impl Core {
 
     #[inline(never)]
     fn order_multi(&mut self, submit: &Submit, ops: &[MultiOp<'_>], ephemerals: Result<(), ErrorCode>, now: Now) {
-        self.tree.prefetch(ops.iter().take(PREFETCHED).map(|op| match op {
-            MultiOp::Create(create) => create.path.as_bytes(),
-            MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
-                path.as_bytes()
-            }
-        }));
         self.propose_multi(submit, ops, ephemerals, now, |prep, op, txns| {
+            // Each operation makes one transaction.
+            if txns.len() % PREFETCHED == 0 {
+                prep.tree.prefetch(ops[txns.len()..].iter().take(PREFETCHED).map(|op| match op {
+                    MultiOp::Create(create) => create.path.as_bytes(),
+                    MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
+                        path.as_bytes()
+                    }
+                }));
+            }
             prep.prepare_op(op).map(|txn| txns.push(txn))
         });
     }
