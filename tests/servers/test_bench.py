@@ -9,7 +9,7 @@ import servers
 import wire
 
 SHORT = "--warmup 0 --duration 200ms --quiet"
-LEAST_BYTES = {"discovery": 20 * 300 * 300, "watches": 200, "lock": 55, "tables": 100}
+LEAST_BYTES = {"discovery": 20 * 300 * 300, "watches": 200, "lock": 55, "tables": 100, "cleanup": 900, "lookups": 18_000}
 
 
 @pytest.mark.parametrize("kinds, names", [(["ringkeeper"] * 3, [*LEAST_BYTES]), (["apache39"], ["discovery", "watches", "lock"])])

@@ -17,7 +17,8 @@ from fixture import servers  # noqa: E402
 import isolated  # noqa: E402
 import relay  # noqa: E402
 
-KINDS = ("apache39", "ringkeeper")
+# The kind of each ensemble, and its settings.
+KINDS = {"Apache": ("apache39", ""), "ringkeeper": ("ringkeeper", ""), "with `earlyCommit`": ("ringkeeper", "ringkeeper.earlyCommit=true\n")}
 LOADS = {
     "a lone write on the leader": lambda it: f"-s {it.leader().where} --workload write -c 1 --keys 100",
     "a lone write on a follower": lambda it: f"-s {it.followers()[0].where} --workload write -c 1 --keys 100",
@@ -35,19 +36,23 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--round-trip-ms", type=float, default=2)
     options = parser.parse_args()
-    isolated.enter(KINDS)
+    isolated.enter([kind for kind, _ in KINDS.values()])
     servers.exit_on_signal()
     with contextlib.ExitStack() as stack:
-        clusters = [stack.enter_context(isolated.Isolated([kind] * 3, heap="1g", prealloc=65536)) for kind in KINDS]
+        clusters = [stack.enter_context(isolated.Isolated([kind] * 3, heap="1g", prealloc=65536, settings=settings))
+                    for kind, settings in KINDS.values()]
         rate(f"-s {clusters[0].hosts} --read-ratio 1 -c 12 -k 16", 30)  # For Apache's JIT.
         for cluster in clusters:
             stack.enter_context(relay.far(cluster, options.round_trip_ms))
-        print("| load | Apache | ringkeeper | ratio |\n|---|--:|--:|--:|")
+        print("| load | {} | {} | ratio | {} | ratio |\n|---|--:|--:|--:|--:|--:|".format(*KINDS))
         for name, load in LOADS.items():
             rounds = [[rate(load(cluster), 2) for cluster in clusters] for _ in range(3)]
-            theirs, ours = (statistics.median(column) for column in zip(*rounds, strict=True))
-            low, median, high = sorted(pair[1] / pair[0] for pair in rounds)
-            print(f"| {name} | {theirs:,.0f} /s | {ours:,.0f} /s | {median:.2f} ({low:.2f} to {high:.2f}) |", flush=True)
+            theirs, *ours = zip(*rounds, strict=True)
+            cells = [name, f"{statistics.median(theirs):,.0f} /s"]
+            for rates in ours:
+                low, median, high = sorted(one / other for one, other in zip(rates, theirs, strict=True))
+                cells += [f"{statistics.median(rates):,.0f} /s", f"{median:.2f} ({low:.2f} to {high:.2f})"]
+            print(f"| {' | '.join(cells)} |", flush=True)
 
 
 main()

@@ -13,25 +13,34 @@ const CPU: &str = "/server_cpu_s_per_million";
 const MIXED: &str = "10:1";
 /// Those with large trees come last, so that no other load pays for their snapshots.
 const LOADS: [&str; 5] = ["discovery", "watches", "lock", MIXED, "tables"];
+const CLEANUP: &str = "cleanup";
+const BULK_LOADS: [&str; 2] = [CLEANUP, "lookups"];
 
 /// The generator's arguments.
 fn arguments(load: &str, scale: u64) -> String {
     match load {
         MIXED => format!("--root /mixed --keep --keys {} -c 128 -k 16", 100_000 * scale),
+        CLEANUP => format!("--application {load} --scale {scale}"),
         _ => format!("--root /{load} --keep --application {load} --scale {scale}"),
     }
 }
 
 /// All loads at one size, on new ensembles.
-fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -> Result<Vec<[Series; 2]>, String> {
+fn measure(
+    options: &Options,
+    loads: &[&str],
+    scale: u64,
+    pace: Pace,
+    failures: &mut Failures,
+) -> Result<Vec<[Series; 2]>, String> {
     let manner = Manner::plain("applications", &options.board.jvm_members);
     let parties = [Party::start(options, Kind::Apache, &manner)?, Party::start(options, Kind::Ringkeeper, &manner)?];
     let (mut members, mut pairs) = (Members { options, parties, keys: String::new() }, Vec::new());
-    for load in LOADS {
+    for &load in loads {
         let (arguments, [theirs, ours]) = (arguments(load, scale), &members.parties);
         let in_multis = if load == MIXED { "--keys-per-multi 200" } else { "" };
-        let (first, prepared) =
-            (format!("{arguments} {in_multis} --warmup 0 --duration 1s"), arguments + " --prepared");
+        let again = if load == CLEANUP { "" } else { " --prepared" };
+        let (first, prepared) = (format!("{arguments} {in_multis} --warmup 0 --duration 1s"), arguments + again);
         apache::on_both_processors(options, theirs, || {
             generator::run(options, theirs, &first)?;
             apache::warm_up(options, theirs, std::slice::from_ref(&prepared))
@@ -48,12 +57,26 @@ fn measure(options: &Options, scale: u64, pace: Pace, failures: &mut Failures) -
 }
 
 pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
+    print_table(options, "Applications", &LOADS, if options.quick { &[1] } else { &[1, 10] }, failures)
+}
+
+pub fn print_bulk(options: &Options, failures: &mut Failures) -> Result<(), String> {
+    print_table(options, "Bulk operations", &BULK_LOADS, &[1], failures)
+}
+
+fn print_table(
+    options: &Options,
+    title: &str,
+    loads: &[&str],
+    scales: &[u64],
+    failures: &mut Failures,
+) -> Result<(), String> {
     let pace = Pace::new(options, 3, 2);
-    let scales = if options.quick { &[1][..] } else { &[1, 10] };
-    let sizes = scales.iter().map(|scale| measure(options, *scale, pace, failures)).collect::<Result<Vec<_>, _>>()?;
+    let sizes =
+        scales.iter().map(|scale| measure(options, loads, *scale, pace, failures)).collect::<Result<Vec<_>, _>>()?;
     let names = ["load", "size", "Apache", "ringkeeper", "ratio", "CPU, Apache", "ringkeeper", "ratio", "bytes"];
     let mut text = table::heading(titles(&names));
-    for (at, load) in LOADS.iter().enumerate() {
+    for (at, load) in loads.iter().enumerate() {
         for (scale, [theirs, ours]) in scales.iter().zip(sizes.iter().map(|pairs| &pairs[at])) {
             let ratio = |one: &Series, other, figure| one.to(options, other, figure).unwrap_or("failed".into());
             let micros = |us: f64| if us < 100.0 { format!("{us:.2} us") } else { table::micros(us) };
@@ -65,7 +88,7 @@ pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
             text += &table::line(cells);
         }
     }
-    println!("### Applications on three members\n\n{}", table::explained(text));
+    println!("### {title} on three members\n\n{}", table::explained(text));
     println!("Medians of {}. CPU time and received bytes are those of one operation.\n", pace.show());
     Ok(())
 }

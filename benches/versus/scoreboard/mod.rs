@@ -21,16 +21,21 @@ mod standalone;
 mod threads;
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
-use crate::machine;
 use crate::options::Options;
+use crate::{generator, machine};
 use rounds::Failures;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub enum Part {
     /// Three members: tables, discovery, watches, a lock and 10:1, each at two sizes
     Applications,
+    /// Three members: deleting a subtree in multis, and multiReads
+    Bulk,
+    /// Three members that are 2 ms apart, without pipelining; needs root
+    Distance,
     /// One server: ratios, instructions, memory
     Table,
     /// One server with --large-znodes: the slowest create, and a start
@@ -77,7 +82,7 @@ pub fn run(options: &Options) -> Result<(), String> {
         return Err("--znodes must be between 1000 and 9999999, and --large-znodes at least 1".into());
     }
     machine::require(&[])?;
-    if has_members || board.has(Part::Applications) || board.has(Part::Memory) {
+    if has_members || [Part::Applications, Part::Bulk, Part::Memory].into_iter().any(|part| board.has(part)) {
         apache::require()?;
     }
     std::fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
@@ -95,6 +100,12 @@ pub fn run(options: &Options) -> Result<(), String> {
     if board.has(Part::Applications) {
         part("applications", &|failures| applications::print(&Options { ensemble: true, ..options.clone() }, failures));
     }
+    if board.has(Part::Bulk) {
+        part("bulk", &|failures| applications::print_bulk(&Options { ensemble: true, ..options.clone() }, failures));
+    }
+    if board.has(Part::Distance) {
+        part("distance", &|_| print_distance(options));
+    }
     if board.has(Part::Table) || board.has(Part::Large) {
         part("one server", &|failures| standalone::print(options, failures));
     }
@@ -111,6 +122,16 @@ pub fn run(options: &Options) -> Result<(), String> {
         part("memory", &|_| standalone::print_memory(options));
     }
     failures.outcome()
+}
+
+/// The tests' fixture has the network namespaces and the links with delay.
+fn print_distance(options: &Options) -> Result<(), String> {
+    println!("### Three members, 2 ms apart\n");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/soak/distance.py");
+    let status =
+        Command::new(script).env("RINGKEEPER_BIN", options.bin.clone().unwrap_or(generator::binary().into())).status();
+    let status = status.map_err(|error| format!("{script}: {error}"))?;
+    status.success().then_some(()).ok_or_else(|| format!("{script}: {status}"))
 }
 
 /// A whole number with commas.

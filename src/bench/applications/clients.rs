@@ -115,6 +115,7 @@ impl Clients {
 
     /// Plays until the window has ended, and closes the sessions.
     pub(super) fn run(mut self, behaviour: &mut impl Behaviour) -> Result<Value, String> {
+        behaviour.operations().map(|count| self.window.cover(count)).transpose()?;
         behaviour.begin(&mut self);
         self.run_until(behaviour, |clients| clients.window.figures.is_some())?;
         (0..self.count()).for_each(|client| self.request(client, op::CLOSE_SESSION).finish());

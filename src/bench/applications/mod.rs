@@ -1,9 +1,11 @@
 //! Loads that behave as real applications do: their clients react to replies and events, and their trees have grown in
 //! random order. `clients` has the connections, `window` the measurement, and each other file one application.
 
+mod cleanup;
 mod clients;
 mod discovery;
 mod lock;
+mod lookups;
 mod tables;
 mod watches;
 mod window;
@@ -28,6 +30,11 @@ pub enum Application {
     Watches,
     /// Curator's lock, with 100 (scaled) contenders. An operation is a hand-over
     Lock,
+    /// One client deletes 200,000 (scaled) znodes in multis of 100; 10 outstanding. The run ends when all are gone. An
+    /// operation is a multi
+    Cleanup,
+    /// MultiReads of 100 random values among 500,000 (scaled); 12 x 4. An operation is a multiRead
+    Lookups,
 }
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -55,6 +62,8 @@ impl ApplicationArgs {
             Application::Discovery => 500,
             Application::Watches => 100,
             Application::Lock => 100 * self.scale(),
+            Application::Cleanup => 1,
+            Application::Lookups => 12,
         })
     }
 }
@@ -63,6 +72,11 @@ impl ApplicationArgs {
 trait Behaviour {
     /// So many bytes of each reply's record are looked at.
     const READ_BYTES: usize = 128;
+
+    /// The number of operations of a load that ends by itself.
+    fn operations(&self) -> Option<u64> {
+        None
+    }
 
     /// Makes the znodes below the root that outlast the run's sessions.
     fn prepare(&self, _session: &mut Session) -> Result<(), String> {
@@ -90,6 +104,8 @@ pub fn run(
         Application::Discovery => play(args, keys, session, discovery::Discovery::new(root, scale)),
         Application::Watches => play(args, keys, session, watches::Watches::new(root, scale, count, outstanding)),
         Application::Lock => play(args, keys, session, lock::Lock::new(root, count)),
+        Application::Cleanup => play(args, keys, session, cleanup::Cleanup::new(root, scale, outstanding)),
+        Application::Lookups => play(args, keys, session, lookups::Lookups::new(root, scale, outstanding)),
     }?;
     let name = application.to_possible_value().expect("none is hidden");
     report::print_application(args, (name.get_name(), scale), figures);

@@ -11,6 +11,8 @@ use crate::{BenchArgs, report, system, tally};
 pub struct Window {
     warmup: Duration,
     duration: Duration,
+    /// Ends the window in place of `duration`.
+    operations: Option<u64>,
     server_pids: Vec<u32>,
     /// The end of the first operation. Until then the clients have been getting ready.
     ready: Option<Instant>,
@@ -33,12 +35,19 @@ impl Window {
             warmup: args.warmup(),
             duration: args.duration(),
             server_pids: args.server_pid.clone(),
+            operations: None,
             ready: None,
             first: None,
             latency: tally::histogram(),
             received_bytes: 0,
             figures: None,
         }
+    }
+
+    /// The window begins now, and ends after so many operations.
+    pub fn cover(&mut self, operations: u64) -> Result<(), String> {
+        (self.first, self.operations) = (Some(self.sample(Instant::now())?), Some(operations));
+        Ok(())
     }
 
     fn sample(&self, at: Instant) -> Result<Sample, String> {
@@ -54,7 +63,7 @@ impl Window {
             return Ok(());
         };
         self.latency.saturating_record((now - began).as_nanos() as u64);
-        if now - first.at >= self.duration {
+        if self.operations.map_or(now - first.at >= self.duration, |all| self.latency.len() == all) {
             self.figures = Some(self.report(first, &self.sample(now)?)?);
         }
         Ok(())
