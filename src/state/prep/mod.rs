@@ -82,7 +82,7 @@ impl Prep<'_> {
         if matches!(path, "/" | path::ZOOKEEPER | path::QUOTA | path::CONFIG) {
             return Err(ErrorCode::BadArguments);
         }
-        self.require(&self.tree.get(parent).ok_or_else(|| missing(path))?, Perms::DELETE)?;
+        self.require(&self.tree.get_parent(parent).ok_or_else(|| missing(path))?, Perms::DELETE)?;
         self.node(path)
     }
 

@@ -208,7 +208,7 @@ impl Tree {
         Some(self.node_at(if is_there { slot } else { self.search(path)? }))
     }
 
-    /// As [`Tree::get`], for the znode to which a child is to come.
+    /// As [`Tree::get`], for the znode that is to get or lose a child.
     pub fn get_parent(&self, path: &str) -> Option<Node<'_>> {
         self.slot_of_parent(path.as_bytes()).map(|slot| self.node_at(slot))
     }
