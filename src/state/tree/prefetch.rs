@@ -93,17 +93,6 @@ impl Tree {
                 }
                 _ => None,
             }));
-            matches!(ops[0], Txn::Delete { .. }).then(|| self.prefetch_neighbours());
-        }
-    }
-
-    /// Fetches the siblings that are linked anew when the prefetched znodes are deleted.
-    #[doc(hidden)]
-    pub fn prefetch_neighbours(&self) {
-        for slot in self.prefetched.rest().iter().map(|slot| self.slab.at(slot.get())) {
-            for sibling in [slot.prev, slot.next].into_iter().filter(|sibling| *sibling < self.slab.end()) {
-                black_box((self.slab.at(sibling).prev, self.slab.is_shared(sibling)));
-            }
         }
     }
 
@@ -156,12 +145,10 @@ impl Tree {
             self.slab.prefetch(replaced.iter().map(|(_, slot)| *slot));
             self.prefetch_for_change(replaced.iter().map(|(_, slot)| *slot));
         });
-        let removes = matches!(changes.clone().next(), Some(Change::Remove { .. }));
         self.prefetch_writes(changes.filter_map(|change| match change {
             Change::Insert { node, .. } | Change::Remove { node, .. } => Some(node.path_bytes()),
             _ => None,
         }));
-        removes.then(|| self.prefetch_neighbours());
     }
 
     /// Fetches [`PREFETCHED`] siblings. `first` may be any slot that has been in use.

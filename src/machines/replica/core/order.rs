@@ -90,7 +90,6 @@ impl Core {
                         path.as_bytes()
                     }
                 }));
-                matches!(op, MultiOp::Delete { .. }).then(|| prep.tree.prefetch_neighbours());
             }
             prep.prepare_op(op).map(|txn| txns.push(txn))
         });
