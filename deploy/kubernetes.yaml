@@ -69,6 +69,7 @@ data:
   # The next upgrade reads these.
   count: "3"
   reconfig: "false"
+  links: tls0/auth0/2888/3888/1/zookeeper-headless.default.svc.cluster.local/
 ---
 apiVersion: v1
 kind: Service
@@ -137,7 +138,7 @@ spec:
   template:
     metadata:
       annotations:
-        checksum/configuration: c3ff12a6
+        checksum/configuration: e6d38674
       labels:
         app.kubernetes.io/component: zookeeper
         app.kubernetes.io/instance: zookeeper
@@ -172,7 +173,7 @@ spec:
               value: zookeeper-0.zookeeper-headless.default.svc.cluster.local:2888:3888::1 zookeeper-1.zookeeper-headless.default.svc.cluster.local:2888:3888::2
                 zookeeper-2.zookeeper-headless.default.svc.cluster.local:2888:3888::3
             - name: JVMFLAGS
-              value: -Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=8080
+              value: -Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=8080 -Dringkeeper.stopDelayMs=5000
             - name: RINGKEEPER_FIRST_ID
               value: "1"
             - name: ZOO_4LW_COMMANDS_WHITELIST

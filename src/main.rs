@@ -24,7 +24,9 @@ static ALLOCATOR: Recycler = Recycler;
 
 fn main() -> ExitCode {
     abort_at_panics();
-    if let Some(code) = ringkeeper_tools::shell::run_as_script() {
+    if let Some(code) =
+        ringkeeper_tools::shell::run_as_script_in(|| Some(cli::container::own_zoo_cfg()?.parent()?.to_owned()))
+    {
         return code;
     }
     let Cli { command, log } = read_command_line();
@@ -34,7 +36,7 @@ fn main() -> ExitCode {
     cli::manual::offer_to_console();
     match command {
         Command::Serve(args) => args.request().map_or_else(|error| refuse(&error), serve),
-        Command::Container => cli::container::prepare().map_or_else(cli::container::Refusal::tell, serve),
+        Command::Container(args) => cli::container::run(&args, serve),
         Command::Health(args) => done(cli::health::run(&args)),
         Command::Adopt(args) => done(cli::adopt::run(&args)),
         Command::CheckConfig(args) => check_config(&args),
@@ -68,7 +70,7 @@ fn main() -> ExitCode {
         Command::Slow(args) => done(operate::slow(&args)),
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
-        Command::Detach(args) => done(operate::detach(&args)),
+        Command::Detach(args) => done(cli::container::detach(&args)),
         Command::Import(args) => convert(&args.data_dir, |say| {
             let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
             ringkeeper_convert::import(
@@ -173,7 +175,11 @@ fn serve(request: Request) -> ExitCode {
 }
 
 fn check_config(args: &CheckArgs) -> ExitCode {
-    match (args.serve.request(), check::topology()) {
+    let mut serve = args.serve.clone();
+    if serve.positional.is_empty() {
+        serve.positional.extend(cli::container::own_zoo_cfg().map(|file| file.display().to_string()));
+    }
+    match (serve.request(), check::topology()) {
         (Err(error), _) => refuse(&error),
         (_, Err(why)) => fail(&why),
         (Ok(request), Ok(topology)) => check::run(args, &request, &topology).into(),

@@ -35,6 +35,8 @@ jobs:
       - if: github.event_name != 'schedule'
         run: .ci/run
       - if: github.event_name == 'schedule'
+        uses: mamba-org/setup-micromamba@v2
+      - if: github.event_name == 'schedule'
         run: tests/run nightly
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -42,7 +42,7 @@ pub enum Command {
     /// Recommend zoo.cfg and host settings for the lowest latency; changes nothing.
     Tune(super::tune::TuneArgs),
     /// Run a server with the variables and volumes of the official, Bitnami or Confluent image.
-    Container,
+    Container(super::container::ContainerArgs),
     /// Check that the server on this host is serving; exit code 0 means yes.
     Health(super::health::HealthArgs),
     /// Check this host's Apache ZooKeeper and print a migration script; changes nothing.

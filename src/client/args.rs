@@ -102,10 +102,23 @@ impl LoginArgs {
     fn with_password(&self, name: &str) -> Result<User, String> {
         let password = match &self.password_file {
             Some(file) => read_password(file)?,
-            None => std::env::var("RINGKEEPER_PASSWORD").map_err(|_| {
-                format!("user {name} has no password; give --password-file, or set RINGKEEPER_PASSWORD")
-            })?,
+            None => {
+                std::env::var("RINGKEEPER_PASSWORD").ok().or_else(|| container_password(name)).ok_or_else(|| {
+                    format!("user {name} has no password; give --password-file, or set RINGKEEPER_PASSWORD")
+                })?
+            }
         };
         Ok(User::new(name, &password))
     }
+}
+
+/// A server's container has these passwords in its variables.
+fn container_password(user: &str) -> Option<String> {
+    let name = match user {
+        "super" => "RINGKEEPER_SUPER_PASSWORD",
+        _ if std::env::var("ZOO_CLIENT_USER").is_ok_and(|it| it == user) => "ZOO_CLIENT_PASSWORD",
+        _ => return None,
+    };
+    let in_file = std::env::var_os(format!("{name}_FILE")).and_then(|file| read_password(file.as_ref()).ok());
+    in_file.or_else(|| std::env::var(name).ok())
 }

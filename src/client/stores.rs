@@ -51,11 +51,22 @@ impl Stores {
     pub fn open(&mut self) -> Result<(), String> {
         let Some(path) = &self.trust_store else { return Ok(()) };
         let trusted = read_store(path, self.trust_store_password_file.as_deref())?;
-        let own = self.key_store.as_ref().map(|path| read_store(path, self.key_store_password_file.as_deref()));
+        let own = self.key_store.as_ref().map(|path| read_key_store(path, self.key_store_password_file.as_deref()));
         let named_by = (!self.any_host_name).then_some("see --any-host-name");
         self.client = Some(Client::new(trusted, own.transpose()?, named_by)?);
         Ok(())
     }
+}
+
+/// As on a server, `NAME.crt` may have its key in `NAME.key`.
+fn read_key_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String> {
+    let store = read_store(path, password_file)?;
+    let Some(key) = tls::key_beside(path).filter(|key| store.identity.is_none() && key.exists()) else {
+        return Ok(store);
+    };
+    let both = format!("{}\n{}", saved::text(&read(path)?), saved::text(&read(&key)?));
+    let password = password_file.map(read_password).transpose()?.unwrap_or_default();
+    tls::open_any(both.as_bytes(), &password).map_err(|why| format!("{} {why}", key.display()))
 }
 
 fn read_store(path: &Path, password_file: Option<&Path>) -> Result<Store, String> {

@@ -460,6 +460,7 @@ pub static KEYS: &[Key] = &[
     // Ours.
     key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(parsers::own_line)), "this member's server.N line while it is not in the server list; written by the server"),
     key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "clients per second that a stopping member disconnects, so that they move to other members; raised to finish within 5 s"),
+    key("ringkeeper.stopDelayMs", Ours, "0", Honoured(Reading::Native(0, U32_MAX, |_, _| {})), "how long, in ms, the server keeps serving after SIGTERM, while a load balancer forgets it; a second signal ends the delay"),
     key("ringkeeper.electionHoldMs", Ours, "10000", Ensemble(Reading::Native(0, U32_MAX, |_, _| {})), "how long, in ms, a member keeps client connections open during an election; 0 = close them at once"),
     key("ringkeeper.earlyCommit", Ours, "false", Ensemble(NativeBool(|_, _| {})), "with three voters, a follower at least 0.5 ms away answers a write once its own disk and the leader's have it, before the leader shows it"),
     key("ringkeeper.leaderPriority", Ours, "0", Ensemble(Reading::Native(0, 255, |_, _| {})), "this voter's priority to lead, 0 to 255; leadership moves to a voter with a higher one that has been in step for 10 s"),

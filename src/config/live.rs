@@ -138,6 +138,11 @@ impl Config {
     }
 
     #[doc(hidden)]
+    pub fn stop_delay_ms(&self) -> i64 {
+        super::value::parse_long(self.value("ringkeeper.stopDelayMs")).unwrap_or(0)
+    }
+
+    #[doc(hidden)]
     pub fn commits_early(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.earlyCommit")) == Some(true)
     }

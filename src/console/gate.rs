@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::limits;
 
 use super::{Console, forbidden};
@@ -52,6 +53,12 @@ fn text<'a>(request: &'a Parts, header: &str) -> Option<&'a str> {
 
 /// A proxy must be allowed itself, and so must the caller that it speaks for.
 fn check_address(control: &Control, request: &Parts) -> Result<(), Failure> {
+    // `status` asks each member for this page. The super user may fetch all data from this port anyway.
+    if request.uri.path() == "/api/health"
+        && control.identify(request).is_ok_and(|ids| ids.iter().any(|id| id.scheme == SUPER))
+    {
+        return Ok(());
+    }
     let networks = &control.config.console.networks;
     let is_proxied = origin::is_proxied(&request.headers);
     for address in [Some(Caller::of(request).address.ip()), control.address_of(request)] {

@@ -300,3 +300,15 @@ tests:
           - exp_labels: {severity: warning, job: bad, instance: bad1}
             exp_annotations: {summary: "bad1 has restarted more than three times in 30 minutes.", runbook: ringkeeper help RingkeeperMemberRestarts}
       - {alertname: RingkeeperMemberRestarts, eval_time: 40m, exp_alerts: []}
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_voter_connected{job="bad", instance="bad1", server="4"}', values: "0x20"}
+      - {series: 'ringkeeper_voter_connected{job="bad", instance="bad1", server="2"}', values: "1x20"}
+      - {series: 'ringkeeper_voter_connected{job="brief", instance="brief1", server="2"}', values: "1x9 0x8"}
+    alert_rule_test:
+      - alertname: RingkeeperVoterMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, server: "4"}
+            exp_annotations: {summary: "Voter 4 of bad is not connected to its leader.", runbook: ringkeeper help RingkeeperVoterMissing}

@@ -109,7 +109,7 @@ def test_prometheus_and_probes_follow_three_members_into_a_lost_quorum():
         assert [probes(member) for member in members] == [[200] * 3] * 3
         assert one.ask("/ready").json == {"status": "ok", "details": {"role": "follower", "hasLeader": True}}
         one.kill(signal.SIGKILL)
-        until("the quorum is at risk", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperQuorumAtRisk"})
+        until("the quorum is at risk", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperQuorumAtRisk", "RingkeeperVoterMissing"})
         leader.kill(signal.SIGKILL)
         until("there is no leader", lambda: alerts() == {"RingkeeperMemberDown", "RingkeeperNoLeader"})
         until("the dashboard says so", lambda: named() == ["none"] and values(is_at_risk) == [1])

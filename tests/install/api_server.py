@@ -13,13 +13,14 @@ def resources(group, *kinds):
     return {"kind": "APIResourceList", "groupVersion": group, "resources": rows}
 
 
-GROUPS = {"apps": ["StatefulSet"], "batch": ["Job"], "policy": ["PodDisruptionBudget"], "networking.k8s.io": ["NetworkPolicy"]}
+GROUPS = {"apps": ["StatefulSet"], "batch": ["Job"], "policy": ["PodDisruptionBudget"], "networking.k8s.io": ["NetworkPolicy"],
+          "monitoring.coreos.com": ["ServiceMonitor", "PrometheusRule"]}
 DISCOVERY = {
     "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
     "/api": {"kind": "APIVersions", "versions": ["v1"]},
     "/apis": {"kind": "APIGroupList",
               "groups": [{"name": it, "versions": [{"groupVersion": f"{it}/v1", "version": "v1"}]} for it in GROUPS]},
-    "/api/v1": resources("v1", "Secret", "ConfigMap", "Service", "ServiceAccount"),
+    "/api/v1": resources("v1", "Secret", "ConfigMap", "Service", "ServiceAccount", "Pod"),
     **{f"/apis/{group}/v1": resources(f"{group}/v1", *kinds) for group, kinds in GROUPS.items()},
     "/api/v1/namespaces/default/secrets": {"apiVersion": "v1", "kind": "SecretList", "items": []},
 }

@@ -13,8 +13,8 @@ logging.getLogger("kazoo").setLevel(logging.CRITICAL)
 
 
 @contextlib.contextmanager
-def connected(hosts, **options):
-    client = KazooClient(hosts, timeout=40, connection_retry={"max_tries": -1, "max_delay": 0.2}, **options)
+def connected(hosts, timeout=40, **options):
+    client = KazooClient(hosts, timeout=timeout, connection_retry={"max_tries": -1, "max_delay": 0.2}, **options)
     client.start(90)
     try:
         yield client

@@ -1,21 +1,19 @@
-"""A real Kubernetes of one node, in this test's namespaces: etcd, the control plane, kubelet, containerd, and dnsmasq for the names of pods.
+"""A real Kubernetes of one node, in this test's namespaces: etcd, the control plane, kubelet, containerd, kube-proxy and CoreDNS.
 
-It has no kube-proxy and enforces no network policy.
+Names are cached for 30 s. Packets to a pod that has gone are dropped. No network policy is enforced.
 """
 
 import atexit
 import json
 import os
 import shutil
-import signal
 import subprocess
-import threading
 from pathlib import Path
 
 from common import NotRun, need_own_machine, run, scratch, until
 from podman import podman
 
-NODE = "10.77.0.1"
+NODE, PODS = "10.76.0.1", "10.77.0.0/16"
 
 
 def succeeds(*words):
@@ -32,8 +30,7 @@ class Cluster:
         self.start_control_plane()
         self.start_node()
         self.start_names()
-        for number in range(16):
-            self.add_volume(f"volume{number}")
+        run("kubectl", "create", "--validate=false", "-f-", input="".join(self.volume(f"volume{number}") for number in range(60)))
         run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
         run("kubectl", "wait", "--for=condition=Ready", "node/node", "--timeout=200s")
 
@@ -49,7 +46,8 @@ class Cluster:
         return process
 
     def prepare_host(self):
-        run("sh", "-ec", f"ip link add pods type bridge; ip address add {NODE}/24 dev pods; ip link set pods up")
+        run("sh", "-ec", f"ip link add nowhere type bridge; ip link set nowhere arp off up; ip address add {NODE}/14 dev nowhere")
+        Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         for path in "/var/lib", "/var/log", "/opt":
             run("mount", "-t", "tmpfs", "tmpfs", path)
         run("mount", "--make-rshared", "/")
@@ -70,14 +68,14 @@ class Cluster:
         self.spawn("etcd --data-dir=/var/lib/etcd")
         self.spawn(f"kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address={NODE} --cert-dir=. --token-auth-file=tokens "
                    "--service-account-key-file=accounts.key --service-account-signing-key-file=accounts.key --service-account-issuer=test "
-                   "--service-cluster-ip-range=10.78.0.0/24 --kubelet-preferred-address-types=InternalIP")
+                   "--authorization-mode=RBAC --service-cluster-ip-range=10.78.0.0/24 --kubelet-preferred-address-types=InternalIP")
         until("the API server", lambda: succeeds("curl", "-kf", "-HAuthorization: Bearer test", "https://127.0.0.1:6443/readyz"), 200)
-        for program in "kube-controller-manager", "kube-scheduler":
+        for program in "kube-controller-manager --root-ca-file=apiserver.crt --node-monitor-grace-period=10m", "kube-scheduler":
             self.spawn(f"{program} --kubeconfig=access --leader-elect=false --secure-port=0")
 
     def start_node(self):
         self.file("pods.conflist", {"cniVersion": "0.4.0", "name": "pods", "plugins": [
-            {"type": "bridge", "bridge": "pods", "ipam": {"type": "host-local", "subnet": "10.77.0.0/24", "gateway": NODE}}]})
+            {"type": "ptp", "ipam": {"type": "host-local", "subnet": PODS, "routes": [{"dst": "0.0.0.0/0"}]}}]})
         self.file("containerd.toml", f'''version = 2
             [plugins."io.containerd.grpc.v1.cri"]
             sandbox_image = "localhost/pause:1"
@@ -97,33 +95,29 @@ class Cluster:
             "makeIPTablesUtilChains": False, "localStorageCapacityIsolation": False, "evictionHard": {"memory.available": "1Mi"}})
         self.spawn(f"kubelet --config=kubelet.yaml --kubeconfig=access --hostname-override=node --node-ip={NODE}")
         run("kubectl", "wait", "--for=create", "node/node", "--timeout=90s")
+        # With zeros it leaves the machine's settings alone.
+        zeros = "oom-score-adj", "conntrack-max-per-core", "conntrack-tcp-timeout-established", "conntrack-tcp-timeout-close-wait"
+        self.spawn("kube-proxy --kubeconfig=access --hostname-override=node --proxy-mode=nftables " + " ".join(f"--{it}=0" for it in zeros))
 
     def load(self, archive):
         run("ctr", "-n", "k8s.io", "images", "import", archive)
 
     def start_names(self):
-        """Serves the names that the DNS of a cluster gives to the ready endpoints of headless services."""
-        server = self.spawn(f"dnsmasq -d -C/dev/null --no-resolv --no-hosts --local=/#/ -z -a{NODE} --addn-hosts={self.file('hosts', '')}")
+        self.file("Corefile", f""". {{
+            bind {NODE}
+            cache 30
+            kubernetes cluster.local in-addr.arpa {{
+                kubeconfig {self.folder}/access it
+                ttl 30
+            }}
+        }}""")
+        self.spawn("coredns -conf Corefile")
         run("mount", "--bind", self.file("resolver", f"nameserver {NODE}\n"), "/etc/resolv.conf")
-        changes = subprocess.Popen(["kubectl", "get", "--raw", "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?watch=1&"
-                                    "labelSelector=service.kubernetes.io/headless"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
-        def follow():
-            lines = {}
-            for change in map(json.loads, changes.stdout):
-                about, endpoints = change["object"]["metadata"], change["type"] != "DELETED" and change["object"]["endpoints"]
-                domain = about["labels"]["kubernetes.io/service-name"] + ".default.svc.cluster.local"
-                lines[about["name"]] = "".join(f"{it['addresses'][0]} {it['hostname']}.{domain} {domain}\n"
-                                               for it in endpoints or [] if it["conditions"]["ready"])
-                self.file("hosts.new", "".join(lines.values())).rename(self.folder / "hosts")
-                server.send_signal(signal.SIGHUP)
-
-        threading.Thread(target=follow, daemon=True).start()
-
-    def add_volume(self, name):
+    def volume(self, name):
         (self.folder / name).mkdir()
         here = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}]}
-        run("kubectl", "create", "--validate=false", "-f-", input=json.dumps({
+        return json.dumps({
             "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
             "spec": {"capacity": {"storage": "8Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": str(self.folder / name)},
-                     "nodeAffinity": {"required": here}}}))
+                     "nodeAffinity": {"required": here}}})

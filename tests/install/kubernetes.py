@@ -1,23 +1,31 @@
-"""The chart in a real Kubernetes. Each check goes on with the release that the one before has left."""
+"""The chart in a real Kubernetes. Within a story, each check goes on with the release that the one before has left."""
 
+import json
+import os
 import socket
 import ssl
-from functools import cache
+import subprocess
+from contextlib import ExitStack
+from functools import cache, partial
 
 import manual
 import release
 from clients import connected, writing
 from cluster import Cluster
-from common import REPOSITORY, expect, named, run, scratch, until
+from common import HERE, REPOSITORY, VERSION, expect, named, run, scratch, servers, until
 
 DOMAIN = "zk-zookeeper-headless.default.svc.cluster.local"
-HOSTS = ",".join(f"zk-zookeeper-{n}.{DOMAIN}" for n in range(3))
+HOSTS = "zk-zookeeper.default.svc.cluster.local"
+ROLLED = "kubectl rollout status statefulset/zk-zookeeper --timeout=5m"
 
 
 @cache
 def home():
-    image = release.image()
-    Cluster().load(image)
+    run(REPOSITORY / "deploy/release/build.py", "--binary", os.environ["RINGKEEPER_OLD_BIN"], "--out", old := scratch(), "image")
+    image, cluster, name = release.image(), Cluster(), "docker.io/library/ringkeeper"
+    cluster.load(release.only("*.oci.tar", old))
+    run("ctr", "-n", "k8s.io", "images", "tag", f"{name}:{VERSION}", f"{name}:0.3.0")
+    cluster.load(image)
     ((folder := scratch()) / "deploy").symlink_to(REPOSITORY / "deploy")
     return folder
 
@@ -26,8 +34,37 @@ def shell(script, **options):
     return run("bash", "-ec", script, cwd=home(), timeout=600, **options)
 
 
+def explained(check, begins_story):
+    """The cluster ends with the test, so a failure prints what its pods have said."""
+    if begins_story:
+        clear()
+    try:
+        return check()
+    except Exception:
+        print(shell("kubectl get pods; kubectl logs -l app.kubernetes.io/name --all-containers --prefix --ignore-errors --tail 12 || :"))
+        raise
+
+
 def scale(count, **options):
     return shell(f"helm upgrade zk deploy/chart -f values.yaml --set replicaCount={count} --wait --wait-for-jobs", **options)
+
+
+def upgrade(values, chart="deploy/chart", **options):
+    return shell(f"helm upgrade --install zk {chart} --set 'replicaCount=3,{values}' --wait", **options)
+
+
+def clear():
+    shell("""helm list -q | xargs -r helm uninstall --wait
+        kubectl delete statefulset,job,pod,pvc,secret,configmap,service,serviceaccount,pdb,networkpolicy -l app.kubernetes.io/name=zookeeper""")
+
+
+def secrets():
+    found = json.loads(shell("kubectl get secret -l app.kubernetes.io/name=zookeeper -o json"))["items"]
+    return {it["metadata"]["name"].removeprefix("zk-zookeeper-"): it["data"] for it in found}
+
+
+def in_pod(command, pod="zk-zookeeper-0", **options):
+    return shell(f"kubectl exec {pod} -- {command}", **options)
 
 
 def voters(count, pod="zk-zookeeper-0"):
@@ -52,7 +89,7 @@ def a_volume_is_replaced():
 def a_renewed_secret_is_served():
     shell("""openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=renewed -keyout tls.key -out tls.crt
         kubectl patch secret zk-zookeeper-client-crt -p "data: {tls.crt: $(base64 -w0 tls.crt), tls.key: $(base64 -w0 tls.key)}" """)
-    pod = socket.gethostbyname(f"zk-zookeeper-0.{DOMAIN}"), 3181
+    pod = socket.gethostbyname(HOSTS), 3181
     until("the new certificate", lambda: ssl.get_server_certificate(pod) == (home() / "tls.crt").read_text())
 
 
@@ -77,6 +114,98 @@ def the_plain_manifests_serve():
     shell("kubectl delete --cascade=foreground -f deploy/kubernetes.yaml")
 
 
+def each_procedure_of_the_manual_keeps_the_data():
+    manual.follow(manual.of_test("kubernetes", __file__)[:2], cwd=home(), timeout=600)
+    in_pod("ringkeeper shell create /kept precious")
+    steps = manual.of_test("kubernetes-recovery", __file__)
+    for step in steps[:-2]:
+        manual.follow([step], cwd=home(), timeout=600)
+        if step.text.endswith("values.yaml --wait"):
+            voters(3)
+            expect("precious" in in_pod("ringkeeper shell cat /kept"), "the data is gone")
+    shell("helm uninstall zk --wait; kubectl delete job first")
+    for n in range(3):
+        claim = json.loads(shell(f"kubectl get pvc data-zk-zookeeper-{n} -o json"))
+        shell(f"kubectl delete pvc data-zk-zookeeper-{n}; kubectl patch pv {claim['spec']['volumeName']} -p 'spec: {{claimRef: null}}'")
+        shell("kubectl create -f-", input=json.dumps(claim | {"metadata": {"name": f"data-copy-zookeeper-{n}"}, "status": {}}))
+    with subprocess.Popen("helm install copy deploy/chart -f values.yaml --wait".split(), cwd=home(), stdout=subprocess.DEVNULL) as helm:
+        until("three waiting pods", lambda: shell("sleep 1; for n in 0 1 2; do kubectl logs copy-zookeeper-$n || :; done").count("RK2007") == 3)
+        manual.follow(steps[-2:], cwd=home(), timeout=600)
+    expect(helm.returncode == 0 and "precious" in in_pod("ringkeeper shell cat /kept", "copy-zookeeper-2"), "the copy does not serve")
+
+
+def the_last_release_is_upgraded_and_gets_tls():
+    shell(f"mkdir old; git -C {REPOSITORY} archive 44b2b6b1 deploy/chart | tar -xC old")
+    upgrade("", "old/deploy/chart")
+    before, tls = secrets(), "tls.quorum.enabled=true,tls.quorum.autoGenerated=true"
+    with writing(HOSTS):
+        shell("helm upgrade zk deploy/chart --reuse-values --wait")
+        expect(secrets() == before, "a Secret has changed")
+        expect("tls.quorum.mode=accept" in upgrade(tls, fails=True), "TLS was switched on in one step")
+        for mode in "accept", "use", "require":
+            upgrade(f"{tls},tls.quorum.mode={mode}")
+        expect("RK1508" in shell("helm rollback zk 2", fails=True), "a rollback has skipped the modes")
+        expect("tickTime" in upgrade(f"{tls},tickTime=soon", fails=True), "a wrong setting was not named")
+        voters(3)
+
+
+def no_voter_is_left_without_a_pod():
+    upgrade("replicaCount=1")
+    upgrade("replicaCount=5")
+    shell("kubectl scale statefulset/zk-zookeeper --replicas=4")
+    until("status to name it", lambda: "has no pod" in in_pod("ringkeeper status || sleep 1"))
+    shell("helm rollback zk 1 --wait")
+    voters(1)
+    upgrade("replicaCount=5")
+    before = secrets()
+    shell("helm uninstall zk --wait")
+    upgrade("")
+    expect("of 3 voters" in in_pod("ringkeeper member list") and secrets() == before, "the members or the Secrets are wrong")
+
+
+def manifests_keep_their_secrets_and_scale():
+    def apply(count):
+        values = ("tls.quorum.enabled=true,tls.quorum.autoGenerated=true,"
+                  "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app")
+        shell(f"helm template zk deploy/chart --set replicaCount={count},{values} | kubectl apply -f-; {ROLLED}")
+        voters(count)
+        return secrets()
+
+    first = apply(3)
+    expect("[zookeeper]" in in_pod("zkCli.sh ls /"), "clientUser is not logged in")
+    expect(all(apply(count) == first for count in (3, 5, 3, 1)), "a Secret has changed")
+
+
+def none_is_lost_in_ten_rollouts_and_ten_evictions():
+    upgrade("")
+    command = [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), HERE / "LockHolders.java", f"{HOSTS}:2181", "25"]
+    with ExitStack() as stack:
+        clients, states = [stack.enter_context(connected(HOSTS, 10)) for _ in range(25)], []
+        java = stack.enter_context(subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
+        for number, client in enumerate(clients):
+            client.Lock(f"/locks/kazoo-{number}").acquire()
+            client.add_listener(states.append)
+        expect("holding\n" in java.stdout, "Curator has no locks")
+        before = in_pod("ringkeeper shell find /locks")
+        for number in range(10):
+            shell(f"kubectl rollout restart statefulset/zk-zookeeper; {ROLLED}")
+            shell(f"kubectl drain node --pod-selector=apps.kubernetes.io/pod-index={number % 3}; kubectl uncordon node; {ROLLED}")
+        after = in_pod("ringkeeper shell find /locks")
+        expect(sorted(before.split()) == sorted(after.split()) and "LOST" not in states and "lost 0\n" in java.communicate()[0], "a lock was lost")
+        return f"kazoo reconnected {states.count('CONNECTED')} times"
+
+
+STORIES = {
+    "basics": [installed_rolled_and_scaled_as_the_manual_says, a_volume_is_replaced, a_renewed_secret_is_served, to_none_to_one_and_back,
+               the_plain_manifests_serve],
+    "recovery": [each_procedure_of_the_manual_keeps_the_data],
+    "changes": [the_last_release_is_upgraded_and_gets_tls],
+    "rollbacks": [no_voter_is_left_without_a_pod],
+    "rendered": [manifests_keep_their_secrets_and_scale],
+    "locks": [none_is_lost_in_ten_rollouts_and_ten_evictions],
+}
+
+
 def checks():
-    return named(installed_rolled_and_scaled_as_the_manual_says, a_volume_is_replaced, a_renewed_secret_is_served, to_none_to_one_and_back,
-                 the_plain_manifests_serve)
+    for story, steps in STORIES.items():
+        yield from ((f"{story}, {name}", partial(explained, check, check is steps[0])) for name, check in named(*steps))

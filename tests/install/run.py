@@ -4,7 +4,7 @@
     tests/install/run.py [PART[:WORDS] ...]
 
 A part is a file of this folder; WORDS choose among its checks. `packages`, `kubernetes` and `cross` run only if they are named, as
-tests/soak/install.sh does. All runs in namespaces of its own, so that nothing is left behind.
+tests/soak/install.sh and `nightly` do. All runs in namespaces of its own, so that nothing is left behind.
 """
 
 import importlib
@@ -29,6 +29,10 @@ if namespaces.are_entered():
 else:
     skips.need_for_step("install", "installing", "debian", "jars39", "sasl")
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
+    if any(argument.startswith("kubernetes") for argument in sys.argv[1:]):
+        skips.need_for_step("install", "kubernetes")
+        if "RINGKEEPER_OLD_BIN" not in os.environ:
+            os.environ["RINGKEEPER_OLD_BIN"] = run(REPOSITORY / "tests/lib/release.sh", "44b2b6b1", timeout=3600).strip()
     namespaces.enter()
 with_tools()
 judge("install", checks())

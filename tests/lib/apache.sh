@@ -221,12 +221,19 @@ installing() {
     touch "$CACHE/helm/.ready"
 }
 
+# A real Kubernetes. Debian has only its container runtime.
+kubernetes() {
+    apt_install_stopped containerd
+    apt_install containernetworking-plugins nftables iproute2
+    [ -x "$CACHE/kubernetes/bin/coredns" ] && return 0
+    type -P micromamba >/dev/null || { say "Kubernetes comes from conda-forge: install micromamba"; exit 3; }
+    rm -rf "$CACHE/kubernetes"
+    micromamba create -q -y -p "$CACHE/kubernetes" -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34 etcd coredns >/dev/null
+}
+
 # What tests/soak/install.sh needs besides.
 installing_soak() {
-    apt_install debootstrap lintian containerd containernetworking-plugins dnsmasq-base qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
-    if [ ! -x "$CACHE/kubernetes/bin/kubelet" ] && type -P micromamba >/dev/null; then
-        micromamba create -q -y -p "$CACHE/kubernetes" -c conda-forge kubernetes=1.33 etcd >/dev/null
-    fi
+    apt_install debootstrap lintian qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
     [ -e "$CACHE/bookworm.ready" ] && return 0
     say "a fresh Debian 12 with systemd"
     rm -rf --one-file-system "$CACHE/bookworm"

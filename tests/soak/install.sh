@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# What the step `install` has no time for: the packages in a fresh root, the chart in a real Kubernetes, the image for aarch64. Needs root.
-# Kubernetes comes by micromamba, and aarch64 needs Rust's target or $RINGKEEPER_AARCH64_BIN; without them these parts count as skipped.
+# What the step `install` has no time for: the packages in a fresh root, the image for aarch64. Needs root.
+# aarch64 needs Rust's target or $RINGKEEPER_AARCH64_BIN; without them that part counts as skipped.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tests/lib/apache.sh installing_soak
@@ -10,4 +10,4 @@ if [ -z "${RINGKEEPER_AARCH64_BIN:-}" ] && [ -d "$(rustc --print target-libdir -
     deploy/release/build.py --machine aarch64
     export RINGKEEPER_AARCH64_BIN=$PWD/target/$arm/lto/ringkeeper
 fi
-exec tests/install/run.py packages cross kubernetes
+exec tests/install/run.py packages cross

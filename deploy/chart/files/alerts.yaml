@@ -42,6 +42,16 @@ groups:
           summary: "One more failure stops the writes of {{ $labels.job }}."
           runbook: ringkeeper help RingkeeperQuorumAtRisk
 
+      - alert: RingkeeperVoterMissing
+        # A voter without a pod is no target of Prometheus.
+        expr: max by (job, namespace, server) (ringkeeper_voter_connected) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Voter {{ $labels.server }} of {{ $labels.job }} is not connected to its leader."
+          runbook: ringkeeper help RingkeeperVoterMissing
+
       - alert: RingkeeperMemberBehind
         expr: |
           (ringkeeper_has_leader == 0 or ringkeeper_zxid < on (job, namespace) group_left max by (job, namespace) (ringkeeper_zxid offset 2m))

@@ -3,8 +3,10 @@
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
+{{- $delay := min (mul $v.stopDelaySeconds 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
+{{- $delay = ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $delay) $d.isOldImage -}}
 {{- $plain := dict
-  "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s %s" $ports.adminServer $session ($v.jvmFlags | default "") | trim)
+  "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s%s %s" $ports.adminServer $session $delay ($v.jvmFlags | default "") | trim)
   "RINGKEEPER_FIRST_ID" $v.minServerId
   "ZOO_PORT_NUMBER" (ternary "none" $ports.client $v.service.disableBaseClientPort)
   "ZOO_DATA_LOG_DIR" $v.dataLogDir
@@ -24,24 +26,33 @@
 {{- if $d.reconfig }}
   {{- /* A new list must not restart the pods. */}}
   valueFrom: {configMapKeyRef: {name: {{ $d.name }}-members, key: servers}}
-{{ include "ringkeeper.fromSecret" (list "RINGKEEPER_SUPER_PASSWORD" $d.superSecret "password") }}
   {{- $_ := merge $plain (dict "ZOO_RECONFIG_ENABLED" "yes" "ZOO_STANDALONE_ENABLED" "no") }}
 {{- else }}
   value: {{ include "ringkeeper.servers" . | quote }}
 {{- end }}
+{{- if $d.hasSuper }}
+{{ include "ringkeeper.fromSecret" (list "RINGKEEPER_SUPER_PASSWORD" $d.superSecret "password") }}
+{{- end }}
+{{- if $d.isLoneMember }}{{ $_ := set $plain "ZOO_STANDALONE_ENABLED" "no" }}{{ end }}
 {{- if $v.metrics.enabled }}
   {{- $_ := merge $plain (dict "ZOO_ENABLE_PROMETHEUS_METRICS" "yes" "ZOO_PROMETHEUS_METRICS_PORT_NUMBER" $ports.metrics) }}
 {{- end }}
 {{- with $v.auth.client }}{{ if .enabled }}
   {{- $_ := merge $plain (dict "ZOO_ENABLE_AUTH" "yes" "ZOO_SERVER_USERS" (required "auth.client needs serverUsers." .serverUsers)) }}
   {{- if $v.service.disableBaseClientPort }}{{ $_ = set $plain "ZOO_CFG_sessionRequireClientSASLAuth" "true" }}{{ end }}
-{{ include "ringkeeper.fromSecret" (list "ZOO_SERVER_PASSWORDS" (tpl .existingSecret $ | default (print $d.name "-client-auth")) "server-password") }}
+  {{- $secret := tpl .existingSecret $ | default (print $d.name "-client-auth") }}
+{{ include "ringkeeper.fromSecret" (list "ZOO_SERVER_PASSWORDS" $secret "server-password") }}
+  {{- with .clientUser }}{{ $_ = set $plain "ZOO_CLIENT_USER" . }}
+- {name: ZOO_CLIENT_PASSWORD, valueFrom: {secretKeyRef: {name: {{ quote $secret }}, key: client-password, optional: true}}}
+  {{- end }}
 {{- end }}{{ end }}
 {{- with $v.auth.quorum }}{{ if .enabled }}
   {{- $secret := tpl .existingSecret $ | default (print $d.name "-quorum-auth") }}
   {{- $_ := merge $plain (dict "ZOO_ENABLE_QUORUM_AUTH" "yes"
     "ZOO_QUORUM_LEARNER_USER" (required "auth.quorum needs learnerUser." .learnerUser)
     "ZOO_QUORUM_SERVER_USERS" (required "auth.quorum needs serverUsers." .serverUsers)) }}
+  {{- if ne .mode "require" }}{{ $_ = set $plain "ZOO_CFG_quorum.auth.serverRequireSasl" "false" }}{{ end }}
+  {{- if eq .mode "accept" }}{{ $_ = set $plain "ZOO_CFG_quorum.auth.learnerRequireSasl" "false" }}{{ end }}
 {{ include "ringkeeper.fromSecret" (list "ZOO_QUORUM_LEARNER_PASSWORD" $secret "quorum-learner-password") }}
 {{ include "ringkeeper.fromSecret" (list "ZOO_QUORUM_SERVER_PASSWORDS" $secret "quorum-server-password") }}
 {{- end }}{{ end }}
@@ -58,6 +69,10 @@
     {{- end }}
   {{- end }}
 {{- end }}
+{{- with $v.tls.quorum }}{{ if .enabled }}
+  {{- if ne .mode "require" }}{{ $_ := set $plain "ZOO_CFG_portUnification" "true" }}{{ end }}
+  {{- if eq .mode "accept" }}{{ $_ := set $plain "ZOO_TLS_QUORUM_ENABLE" "no" }}{{ end }}
+{{- end }}{{ end }}
 {{- $settings := list }}
 {{- range $key, $value := $v.settings }}
   {{- /* In the name of a variable an underscore would stand for a dot. */}}
@@ -68,6 +83,21 @@
 {{- range $name, $value := $plain }}{{ with include "ringkeeper.text" $value }}
 - {name: {{ $name }}, value: {{ quote . }}}
 {{- end }}{{ end }}
+{{- end -}}
+
+{{/* The same with extraEnvVars, each of which replaces the chart's variable of its name. */}}
+{{- define "ringkeeper.wholeEnvironment" -}}
+{{- $extra := (include "ringkeeper.given" (list . (pick .Values "extraEnvVars")) | fromYaml).extraEnvVars | default list -}}
+{{- $replaced := include "ringkeeper.variables" $extra | fromJson }}{{ $own := list -}}
+{{- range include "ringkeeper.environment" . | fromYamlArray -}}
+  {{- if not (hasKey $replaced .name) }}{{ $own = append $own . }}{{ end -}}
+{{- end -}}
+{{- concat $own $extra | toYaml -}}
+{{- end -}}
+
+{{/* A container's `env` by name, as JSON. A value is text, or the reference to a Secret's key. */}}
+{{- define "ringkeeper.variables" -}}
+{{- $all := dict }}{{ range . }}{{ $_ := set $all .name ((.valueFrom).secretKeyRef | default .value) }}{{ end }}{{ toJson $all -}}
 {{- end -}}
 
 {{/* YAML's numbers are fractions to Helm, which would write a million as 1e+06. */}}

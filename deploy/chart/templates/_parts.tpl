@@ -91,29 +91,54 @@ enableServiceLinks: {{ $v.enableServiceLinks }}
   valueFrom: {secretKeyRef: {name: {{ index . 1 | quote }}, key: {{ last . | quote }}}}
 {{- end -}}
 
-{{/* (context, retries, arguments of `ringkeeper member` for each step). Init containers run one after the other. */}}
+{{/* The members' lines, with blanks between them. */}}
+{{- define "ringkeeper.lines" -}}
+{{- range until (int .Values.derived.count) -}}
+{{ if . }} {{ end }}server.{{ add . $.Values.minServerId }}={{ include "ringkeeper.address" (list $ .) }};{{ $.Values.containerPorts.client }}
+{{- end -}}
+{{- end -}}
+
+{{/* The variables by which a command logs in as the super user. */}}
+{{- define "ringkeeper.asSuper" -}}
+- {name: RINGKEEPER_USER, value: super}
+{{ include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" .Values.derived.superSecret "password") }}
+{{- end -}}
+
+{{/*
+(context, {component, steps, pod}): a pod's template. A step has the `words` after `ringkeeper`, and further fields of its container.
+Init containers run one after the other.
+*/}}
+{{- define "ringkeeper.commands" -}}
+{{- $top := first . }}{{ $own := last . }}{{ $containers := list -}}
+{{- $small := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "cpu" "500m" "memory" "64Mi") -}}
+{{- range $own.steps -}}
+  {{- $container := merge (omit . "words") (dict "command" (prepend .words "ringkeeper")) (include "ringkeeper.container" $top | fromYaml) -}}
+  {{- $containers = append $containers (set $container "resources" (.resources | default $small)) -}}
+{{- end -}}
+{{- $pod := dict "restartPolicy" "Never" "containers" (list (last $containers)) -}}
+{{- with initial $containers }}{{ $_ := set $pod "initContainers" . }}{{ end -}}
+metadata:
+  {{- include "ringkeeper.marks" (list $top (dict "component" $own.component "annotations" $top.Values.scaling.podAnnotations)) | trim | nindent 2 }}
+spec: {{- mergeOverwrite (include "ringkeeper.pod" $top | fromYaml) $pod ($own.pod | default dict) | toYaml | nindent 2 }}
+{{- end -}}
+
+{{/* (context, the same with {name, retries, hook}). A Job cannot be changed, so each has another name, unless Helm replaces it as a hook. */}}
 {{- define "ringkeeper.job" -}}
-{{- $top := first . }}{{ $v := $top.Values }}{{ $d := $v.derived }}{{ $servers := list -}}
-{{- range until (int $d.count) }}{{ $servers = append $servers (printf "%s-%d.%s:%v" $d.name . $d.domain $v.containerPorts.client) }}{{ end -}}
+{{- $top := first . }}{{ $d := $top.Values.derived }}{{ $own := last . }}{{ $template := include "ringkeeper.commands" . -}}
+{{- $name := print (trunc 46 $d.name) "-" $own.name }}{{ $annotations := dict -}}
+{{- if not (and $own.hook $d.asksCluster) }}{{ $name = print $name "-" (print $top.Release.Revision " " $d.count $template | sha256sum | trunc 8) }}{{ end -}}
+{{- with $own.hook -}}
+  {{- $annotations = dict "helm.sh/hook" . "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+{{- end -}}
+---
+apiVersion: batch/v1
+kind: Job
+{{ include "ringkeeper.metadata" (list $top (dict "name" $name "component" $own.component "annotations" $annotations)) }}
 spec:
-  backoffLimit: {{ index . 1 }}
-  template:
-    metadata:
-      {{- include "ringkeeper.marks" (list $top (dict "component" "scaling" "annotations" $v.scaling.podAnnotations)) | trim | nindent 6 }}
-    spec:
-      {{- include "ringkeeper.pod" $top | nindent 6 }}
-      restartPolicy: Never
-      {{- range $kind, $steps := dict "initContainers" (initial (last .)) "containers" (list (last (last .))) }}{{ with $steps }}
-      {{ $kind }}:
-        {{- range . }}
-        - name: {{ first . }}-{{ regexFind "[0-9]+" (last .) }}
-          {{- include "ringkeeper.container" $top | nindent 10 }}
-          command: [ringkeeper, member, {{ first . }}, {{ last . | quote }}, --timeout, {{ quote $v.scaling.timeoutSeconds }}]
-          env:
-            - {name: RINGKEEPER_SERVER, value: {{ join "," $servers | quote }}}
-            - {name: RINGKEEPER_USER, value: super}
-            {{- include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $d.superSecret "password") | nindent 12 }}
-          resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {cpu: 500m, memory: 64Mi}}
-        {{- end }}
-      {{- end }}{{ end }}
+  backoffLimit: {{ $own.retries }}
+  {{- if $own.hook }}
+  {{- /* `kubectl apply` runs a hook again only if the last run is gone. */}}
+  ttlSecondsAfterFinished: {{ ternary 86400 10 $d.asksCluster }}
+  {{- end }}
+  template: {{- $template | nindent 4 }}
 {{- end -}}

@@ -6,12 +6,14 @@ and puts what follows from them into .Values.derived.
 {{- if not .Values.derived -}}
   {{- $_ := set .Values "derived" dict -}}
   {{- include "ringkeeper.oldNames" .Values -}}
+  {{- include "ringkeeper.newValues" .Values -}}
   {{- include "ringkeeper.ignore" .Values -}}
   {{- include "ringkeeper.names" . -}}
   {{- include "ringkeeper.membership" . -}}
   {{- include "ringkeeper.stores" . -}}
   {{- include "ringkeeper.sessionSecret" . -}}
   {{- include "ringkeeper.refuse" .Values -}}
+  {{- include "ringkeeper.secrets" . -}}
 {{- end -}}
 {{- end -}}
 
@@ -39,14 +41,19 @@ and puts what follows from them into .Values.derived.
 {{- with .rollingUpdatePartition }}{{ $_ = set $.updateStrategy "rollingUpdate" (dict "partition" (int .)) }}{{ end -}}
 {{- end -}}
 
+{{/* With --reuse-values Helm takes the defaults of the earlier chart, which lacks these. */}}
+{{- define "ringkeeper.newValues" -}}
+{{- $_ := merge . (dict "diagnosticMode" (dict) "backup" (dict "keep" 14 "size" "8Gi")) -}}
+{{- if kindIs "invalid" .stopDelaySeconds }}{{ $_ = set . "stopDelaySeconds" 5 }}{{ end -}}
+{{- range list .tls.quorum .auth.quorum }}{{ $_ = merge . (dict "mode" "require") }}{{ end -}}
+{{- end -}}
+
 {{- define "ringkeeper.ignore" -}}
 {{- $ignored := list -}}
 {{- range list "heapSize" "resourcesPreset" "command" "args" -}}
   {{- if get $ . }}{{ $ignored = append $ignored . }}{{ end -}}
 {{- end -}}
-{{- range list "volumePermissions" "diagnosticMode" -}}
-  {{- if (get $ . | default dict).enabled }}{{ $ignored = append $ignored . }}{{ end -}}
-{{- end -}}
+{{- if (.volumePermissions).enabled }}{{ $ignored = append $ignored "volumePermissions" }}{{ end -}}
 {{- range list "customLivenessProbe" "customReadinessProbe" "customStartupProbe" "lifecycleHooks" -}}
   {{- if get $ . | toJson | replace `"command":["ringkeeper"` "" | contains `"command":` -}}
     {{- $ignored = append $ignored (print . " (the image has no shell)") }}{{ $_ := unset $ . -}}
@@ -57,6 +64,7 @@ and puts what follows from them into .Values.derived.
   {{- $_ := set . "image" (set (omit .image "tag" "digest") "repository" "ringkeeper") -}}
 {{- end -}}
 {{- $_ := set .derived "ignored" $ignored -}}
+{{- $_ = set .derived "isOldImage" (regexMatch `^v?0\.[123]($|[^0-9])` (toString .image.tag)) -}}
 {{- end -}}
 
 {{- define "ringkeeper.names" -}}
@@ -90,7 +98,9 @@ and puts what follows from them into .Values.derived.
 {{- $replacesApache := and $set (not $known) -}}
 {{- $reconfig := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
 {{- if and $from (ne $from $count) (not $ownList) -}}
-  {{- if and $set (not $running) -}}
+  {{- if $v.diagnosticMode.enabled -}}
+    {{- fail (printf "In diagnosticMode the members cannot change: keep replicaCount=%d." $from) -}}
+  {{- else if and $set (not $running) -}}
     {{- fail (printf "The ensemble is stopped and has %d members: set replicaCount=%d first, and change it when they run." $from $from) -}}
   {{- else if and $set (ne (toString $reconfig) (toString $known.reconfig)) -}}
     {{- fail (printf "This upgrade replaces Apache, or switches scaling on or off: keep replicaCount=%d, and change it in a later one." $from) -}}
@@ -100,7 +110,15 @@ and puts what follows from them into .Values.derived.
     {{- fail (printf "Without scaling, replicaCount may change by one at a time, from %d: the old and the new majority must overlap." $from) -}}
   {{- end -}}
 {{- end -}}
-{{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig }}{{ $_ := set $d $key $value }}{{ end -}}
+{{- $live := include "ringkeeper.variables" (dig "spec" "template" "spec" "containers" (list dict) $set | first).env | fromJson -}}
+{{- $ownConfig := or $v.configuration $v.existingConfigmap -}}
+{{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig "set" $set "known" $known "live" $live
+  "asksCluster" (not (empty (or $set (lookup "v1" "Secret" $d.namespace ""))))
+  "serves" (and (int $v.replicaCount) (not $v.diagnosticMode.enabled))
+  "hasSuper" (or $reconfig (and $v.backup.schedule (not $ownConfig)))
+  "isLoneMember" (and (eq $count 1) (not $ownList) (or (gt $from 1) (eq (toString $live.ZOO_STANDALONE_ENABLED) "no"))) -}}
+  {{- $_ := set $d $key $value -}}
+{{- end -}}
 {{- end -}}
 
 {{/* For clients and for members, if they speak TLS: the secret, its files, and the secret with their passwords. */}}
@@ -124,13 +142,13 @@ and puts what follows from them into .Values.derived.
 
 {{/*
 Members without the secret, or with another, end each other's sessions. So one is made only for a new ensemble, and only where
-the next rendering will find it again: a list is empty text without a cluster.
+the next rendering will find it again.
 */}}
 {{- define "ringkeeper.sessionSecret" -}}
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $own := print $d.name "-session" -}}
 {{- $isSet := contains "sessionSecret" (toJson (list $v.settings $v.jvmFlags $v.configuration $v.extraEnvVars)) -}}
-{{- $isNew := and (not (or $d.from $v.zooServers $v.configuration $v.existingConfigmap)) (not (lookup "apps/v1" "StatefulSet" $d.namespace $d.name)) -}}
-{{- $isMade := and (not $isSet) (or (lookup "v1" "Secret" $d.namespace $own) (and $isNew (lookup "v1" "Secret" $d.namespace ""))) -}}
+{{- $isNew := and (not (or $d.from $v.zooServers $v.configuration $v.existingConfigmap)) (not $d.set) -}}
+{{- $isMade := and (not $isSet) (or (lookup "v1" "Secret" $d.namespace $own) (and $isNew $d.asksCluster)) -}}
 {{- $_ := set $d "sessionSecret" (tpl ($v.existingSessionSecret | default "") . | default (ternary $own "" (not (empty $isMade)))) -}}
 {{- end -}}
 
@@ -149,5 +167,18 @@ the next rendering will find it again: a list is empty text without a cluster.
   {{- fail "allowAnonymousLogin=false needs auth.client.enabled." -}}
 {{- else if and (or .configuration .existingConfigmap) .settings -}}
   {{- fail "Your own zoo.cfg wins over `settings`: write them into it." -}}
+{{- else if and .derived.isOldImage (or .diagnosticMode.enabled .backup.schedule) -}}
+  {{- fail "diagnosticMode and backup need an image of 0.4 or later: raise image.tag." -}}
+{{- else if and .backup.schedule (not .derived.hasSuper) (not .scaling.existingSecret) -}}
+  {{- fail "With your own zoo.cfg, backups need the password of its super user: set scaling.existingSecret." -}}
+{{- end -}}
+{{- range $name, $part := dict "tls" .tls.quorum "auth" .auth.quorum -}}
+  {{- if not (has $part.mode (list "accept" "use" "require")) }}{{ fail (printf "%s.quorum.mode must be accept, use or require." $name) }}{{ end -}}
+{{- end -}}
+{{- $ports := dict -}}
+{{- range concat .derived.clientPorts (list "follower" "election" "adminServer") (ternary (list "metrics") (list) .metrics.enabled) -}}
+  {{- $port := toString (get $.containerPorts .) -}}
+  {{- if hasKey $ports $port }}{{ fail (printf "containerPorts.%s and containerPorts.%s are both %s: change one." (get $ports $port) . $port) }}{{ end -}}
+  {{- $_ := set $ports $port . -}}
 {{- end -}}
 {{- end -}}

@@ -1,34 +1,52 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
-{{- if and $d.reconfig (int $v.replicaCount) }}
+{{- if $d.serves }}
+{{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s:%v" $d.domain $v.containerPorts.client) }}
+{{- $login := prepend (include "ringkeeper.asSuper" . | fromYamlArray) $server }}
+{{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
+{{- $members := print $d.name "-members" }}{{ $before := list }}{{ $after := list }}
 
-{{- /* Members leave before their pods go. If that is refused, the upgrade stops and the pods stay. */}}
-{{- $leaving := list }}
-{{- range untilStep (int $d.count) (int $d.from) 1 }}{{ $leaving = prepend $leaving (list "remove" (add . $v.minServerId | toString)) }}{{ end }}
-{{- with $leaving }}
-{{- $hook := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
----
-apiVersion: batch/v1
-kind: Job
-{{ include "ringkeeper.metadata" (list $ (dict "name" (print (trunc 48 $d.name) "-shrink") "component" "scaling" "annotations" $hook)) }}
-{{ include "ringkeeper.job" (list $ 1 .) }}
+{{- if not $d.isOldImage }}
+  {{- /* The new image reads the new settings. Their Secrets may not exist yet. */}}
+  {{- $variables := list (dict "name" "ZOO_SERVERS" "value" (include "ringkeeper.servers" .)) }}{{ $words := list "container" "check" }}
+  {{- range include "ringkeeper.wholeEnvironment" . | fromYamlArray }}
+    {{- if and .value (not (contains "$(" .value)) (not (regexMatch "^ZOO_(SERVERS|ENABLE_.*AUTH)$|_FILE$" .name)) }}{{ $variables = append $variables . }}{{ end }}
+  {{- end }}
+  {{- if and (gt (int $d.count) 1) (not (or $v.configuration $v.existingConfigmap)) }}
+    {{- $running := dict "configMapKeyRef" (dict "name" $members "key" "links" "optional" true) }}
+    {{- $variables = append $variables (dict "name" "RUNNING_LINKS" "valueFrom" $running) }}
+    {{- range $tls := list 0 -1 1 }}{{ range list 0 -1 1 }}{{ $words = append $words (include "ringkeeper.links" (list $ $tls .)) }}{{ end }}{{ end }}
+  {{- end }}
+  {{- $before = list (dict "name" "check" "words" $words "env" $variables) }}
 {{- end }}
 
-{{- /*
-A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. So this job is no hook.
-It names every member but the first, and so finishes what an earlier one has left. A job cannot be changed: each has another name.
-*/}}
-{{- $joining := list }}
-{{- range untilStep 1 (int $d.count) 1 }}
-  {{- $line := printf "server.%d=%s;%v" (add . $v.minServerId) (include "ringkeeper.address" (list $ .)) $v.containerPorts.client }}
-  {{- $joining = append $joining (list "add" $line) }}
+{{- if and $d.reconfig $d.isOldImage }}
+  {{- range untilStep (int $d.count) (int $d.from) 1 }}{{ $id := add . $v.minServerId | toString }}
+    {{- $before = prepend $before (dict "name" (print "remove-" $id) "words" (concat $member (list "remove" $id)) "env" $login) }}
+  {{- end }}
+  {{- range $at, $line := splitList " " $lines }}
+    {{- $after = append $after (dict "name" (print "add-" $at) "words" (concat $member (list "add" $line)) "env" $login) }}
+  {{- end }}
+{{- else if $d.reconfig }}
+  {{- /* Members leave before their pods go. An ensemble that is down must not block the upgrade that mends it. */}}
+  {{- $words := concat $member (list "set" "--remove-only" $lines) (ternary (list) (list "--if-serving") (gt $d.from $d.count)) }}
+  {{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (dict "name" $d.superSecret "key" "password" "optional" true)) }}
+  {{- $variables := concat (initial $login) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) }}
+  {{- $before = append $before (dict "name" "remove" "words" $words "env" $variables) }}
+  {{- $variables = append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
+  {{- $after = list (dict "name" "set" "words" (concat $member (list "set" "$(LINES)")) "env" $variables) }}
 {{- end }}
-{{- with $joining }}
-{{- $spec := include "ringkeeper.job" (list $ 6 .) }}
-{{- $name := print (trunc 48 $d.name) "-grow-" (print $.Release.Revision $spec | sha256sum | trunc 8) }}
----
-apiVersion: batch/v1
-kind: Job
-{{ include "ringkeeper.metadata" (list $ (dict "name" $name "component" "scaling")) }}
-{{ $spec }}
+
+{{- with $before }}
+{{- /* Argo CD runs this hook before a first installation too, when the chart's account does not exist. */}}
+{{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
+{{ include "ringkeeper.job" (list $ (dict "name" "prepare" "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" "pre-upgrade,pre-rollback")) }}
+{{- end }}
+{{- with $after }}
+{{- $job := dict "component" "scaling" "retries" 6 "steps" . }}
+{{- /* A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. */}}
+{{- if gt (int $d.count) 1 }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "grow") $job)) }}
+{{- end }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "hook" "post-install,post-upgrade,post-rollback") $job)) }}
 {{- end }}
 {{- end }}

@@ -7,7 +7,8 @@
   {{- else if .claim.existingClaim }}{{ $volumes = append $volumes (dict "name" .name "persistentVolumeClaim" (dict "claimName" .claim.existingClaim)) }}
   {{- else }}{{ $claimed = append $claimed . }}{{ end }}
 {{- end }}
-{{- $extra := include "ringkeeper.given" (list . (pick $v "extraEnvVars" "extraVolumes")) | fromYaml }}
+{{- $extra := include "ringkeeper.given" (list . (pick $v "extraVolumes")) | fromYaml }}
+{{- if $d.asksCluster }}{{ include "ringkeeper.checkChanges" (list . $claimed) }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 {{ include "ringkeeper.metadata" (list . dict) }}
@@ -30,14 +31,8 @@ spec:
       containers:
         - name: zookeeper
           {{- include "ringkeeper.container" . | nindent 10 }}
-          command: [ringkeeper, container]
-          {{- /* A variable of extraEnvVars replaces the chart's. */}}
-          {{- $names := list }}{{ range $extra.extraEnvVars }}{{ $names = append $names .name }}{{ end }}
-          {{- $variables := list }}
-          {{- range include "ringkeeper.environment" . | fromYamlArray }}
-            {{- if not (has .name $names) }}{{ $variables = append $variables . }}{{ end }}
-          {{- end }}
-          env: {{- concat $variables ($extra.extraEnvVars | default list) | toYaml | nindent 12 }}
+          command: [ringkeeper, container{{ if $v.diagnosticMode.enabled }}, wait, --while, /members/diagnostic{{ end }}]
+          env: {{- include "ringkeeper.wholeEnvironment" . | nindent 12 }}
           ports:
             {{- range $d.clientPorts }}
             - {name: {{ replace "tls" "client-tls" . }}, containerPort: {{ get $v.containerPorts . }}}
@@ -57,6 +52,7 @@ spec:
             {{- $probe := set (omit (get $v $name) "enabled" "probeCommandTimeout") "httpGet" (dict "path" $path "port" "http-admin") }}
             {{- $_ := set $given $name (get $v (print "custom" (title $name)) | default (and (get $v $name).enabled $probe)) }}
           {{- end }}
+          {{- if $v.diagnosticMode.enabled }}{{ $given = pick $given "envFrom" "resources" }}{{ end }}
           {{- include "ringkeeper.given" (list . $given) | trim | nindent 10 }}
           volumeMounts:
             {{- range $disks }}
@@ -73,6 +69,10 @@ spec:
             {{- if or $v.configuration $v.existingConfigmap }}
             {{- $volumes = append $volumes (dict "name" "config" "configMap" (dict "name" ($v.existingConfigmap | default $d.name))) }}
             - {name: config, mountPath: /conf, readOnly: true}
+            {{- end }}
+            {{- if $v.diagnosticMode.enabled }}
+            {{- $volumes = append $volumes (dict "name" "members" "configMap" (dict "name" (print $d.name "-members"))) }}
+            - {name: members, mountPath: /members, readOnly: true}
             {{- end }}
             {{- with $v.extraVolumeMounts }}{{ include "ringkeeper.render" (list $ .) | nindent 12 }}{{ end }}
         {{- with $v.sidecars }}{{ include "ringkeeper.render" (list $ .) | nindent 8 }}{{ end }}

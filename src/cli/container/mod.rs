@@ -4,18 +4,31 @@
 //! layout.rs       where zoo.cfg is
 //! directories.rs  where the data is
 //! owners.rs       a new tree belongs to its users
+//! copied.rs       a volume that has come from other pods
+//! commands.rs     the defaults of commands that run beside the server
+//! change.rs       whether new variables would roll through
+//! secrets.rs      fills the chart's Secrets
 //! ```
 
+mod change;
+mod commands;
+mod copied;
 mod directories;
 mod layout;
 mod owners;
+mod secrets;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+use std::sync::Arc;
+use std::time::Duration;
 
+pub use commands::{connection, own_zoo_cfg};
+pub use copied::detach;
 use directories::Volumes;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
@@ -26,14 +39,71 @@ use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
 use ringkeeper_wire::base::saved;
 
+#[derive(Clone, Debug, clap::Args)]
+pub struct ContainerArgs {
+    #[command(subcommand)]
+    task: Option<Task>,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Task {
+    /// Start no server, so that other commands can use the volumes.
+    Wait {
+        /// Write zoo.cfg first, and start the server once this file is gone.
+        #[arg(long = "while", value_name = "FILE")]
+        marker: Option<PathBuf>,
+    },
+    /// For the chart: check the values of the variables, without a volume.
+    Check {
+        /// The variable RUNNING_LINKS must agree with one of these, if it is set.
+        links: Vec<String>,
+    },
+    /// For the chart: generate what is missing in Secrets of this pod's namespace.
+    Secrets {
+        /// A JSON object with a recipe for each Secret.
+        recipes: String,
+    },
+}
+
+pub fn run(args: &ContainerArgs, serve: fn(Request) -> ExitCode) -> ExitCode {
+    let done = match &args.task {
+        None => return prepare().map_or_else(Refusal::tell, serve),
+        Some(Task::Check { links }) => change::check(links),
+        Some(Task::Secrets { recipes }) => {
+            secrets::fill(recipes).map_err(|why| Refusal { text: format!("{why} [RK1509]"), exit_code: 1 })
+        }
+        Some(Task::Wait { marker }) => {
+            // The operator may have come to mend the cause of a failure here.
+            marker.as_ref().and_then(|_| configure(&mut environment()).err()).map(Refusal::tell);
+            tracing::info!("this container only waits: no server runs");
+            Err(serve_after(|| marker.as_ref().is_some_and(|it| it.try_exists().is_ok_and(|exists| !exists))))
+        }
+    };
+    done.map_or_else(Refusal::tell, |()| ExitCode::SUCCESS)
+}
+
+/// Waits, and then becomes `ringkeeper container` anew. Returns only if that fails.
+fn serve_after(is_over: impl Fn() -> bool) -> Refusal {
+    // Process 1 gets no signal that it does not handle.
+    for signal in [signal_hook::consts::SIGTERM, signal_hook::consts::SIGINT] {
+        signal_hook::flag::register_conditional_shutdown(signal, 0, Arc::new(true.into())).expect("it can be handled");
+    }
+    while !is_over() {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    let words = std::env::args_os().skip(1).take_while(|word| word != "wait");
+    let error = std::env::current_exe().map_or_else(|error| error, |program| Command::new(program).args(words).exec());
+    Refusal { text: format!("cannot start the server: {error} [RK1303]"), exit_code: 1 }
+}
+
 /// Why a container does not start.
-pub struct Refusal {
+struct Refusal {
     text: String,
     exit_code: u8,
 }
 
 impl Refusal {
-    pub fn tell(self) -> ExitCode {
+    fn tell(self) -> ExitCode {
         eprintln!("ringkeeper: {}", self.text);
         ExitCode::from(self.exit_code)
     }
@@ -51,9 +121,8 @@ impl From<ConvertError> for Refusal {
     }
 }
 
-/// Writes zoo.cfg and myid, and takes over what Apache has left. Returns what the server is to load.
-pub fn prepare() -> Result<Request, Refusal> {
-    let variables = &mut environment();
+/// Writes zoo.cfg and myid. Returns that zoo.cfg, and the settings of Kafka's variables.
+fn configure(variables: &mut Environment<'_>) -> Result<(PathBuf, Written, Vec<Setting>), Refusal> {
     let layout = Layout::find(variables)??;
     let zoo_cfg = layout.zoo_cfg();
     let id = variables.server_id(&layout::host_name())?;
@@ -77,6 +146,21 @@ pub fn prepare() -> Result<Request, Refusal> {
     // A member's configuration cannot be loaded before it has its id.
     if let Some(data) = ringkeeper_config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
         ensure_myid(&Path::new(&data).join("myid"), id)?;
+    }
+    Ok((zoo_cfg, written, flags))
+}
+
+/// Configures, and takes over what Apache has left. Returns what the server is to load.
+fn prepare() -> Result<Request, Refusal> {
+    let variables = &mut environment();
+    let (zoo_cfg, written, flags) = configure(variables)?;
+    if let Some(origin) = copied::origin(&zoo_cfg, &written) {
+        tracing::error!(
+            code = "RK2007",
+            "this volume lists members such as {origin}, and none of ZOO_SERVERS, so the server waits and calls nobody. Go back \
+             to those names and ports; or run `ringkeeper detach` in every pod, to make them an ensemble of their own"
+        );
+        return Err(serve_after(|| copied::origin(&zoo_cfg, &written).is_none()));
     }
     let mut request = Request { defaults: flags.clone(), ..Request::file(zoo_cfg) };
     let config = Config::load_to_start(&request)?;

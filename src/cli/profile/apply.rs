@@ -13,7 +13,7 @@ use ringkeeper_client::{http, parse_address};
 
 use super::file::{Entry, KEYS, Key, NEEDS, Profile};
 use super::store;
-use crate::cli::{Cli, groups};
+use crate::cli::{Cli, container, groups};
 
 const VARIABLE: &str = "RINGKEEPER_PROFILE";
 /// Its load goes only where the command line says: it takes neither the variable nor the default profile.
@@ -60,8 +60,20 @@ fn key_of(arg: &Arg, connects: bool) -> Option<&'static Key> {
     })
 }
 
+/// In a server's container, the commands that work on a stopped server need no path.
+fn with_own_zoo_cfg(command: Command) -> Command {
+    let Some(file) = container::own_zoo_cfg() else { return command };
+    let file: &'static str = file.display().to_string().leak();
+    let default = |arg: Arg| match arg.get_id().as_str() {
+        "zoo_cfg" | "path" => arg.required(false).default_value(file),
+        _ => arg,
+    };
+    let is_offline = |it: &Command| matches!(it.get_name(), "recover" | "detach" | "purge" | "inspect" | "tune");
+    command.mut_subcommands(|it| if is_offline(&it) { it.mut_args(default) } else { it })
+}
+
 fn with_flags(change: impl Fn(Arg, &'static Key) -> Arg) -> Command {
-    each(command(), &|command| {
+    each(with_own_zoo_cfg(command()), &|command| {
         let connects = connects(&command);
         command.mut_args(|arg| match key_of(&arg, connects) {
             Some(key) => change(arg, key),
@@ -121,7 +133,23 @@ impl Given {
         }
         let load =
             |name: String| Ok((name.clone(), store::load(&name).map_err(|why| format!("the default profile: {why}"))?));
-        store::default()?.map(load).transpose()
+        store::default()?.map_or_else(|| Ok(self.of_container()), load).map(Some)
+    }
+
+    /// Whoever gives a part of a login, or of the stores, gives all of it.
+    fn of_container(&self) -> (String, Profile) {
+        let has_login = LOGIN_KEYS.iter().any(|name| self.value(name).is_some());
+        let is_given = |name| {
+            has_login && LOGIN_KEYS.contains(&name)
+                || self.value("trust-store").is_some() && NEEDS.iter().any(|it| it.0 == name)
+        };
+        let entry = |(name, value)| {
+            Some(Entry { key: KEYS.iter().find(|it| it.name == name && !is_given(name))?, value, line: 0 })
+        };
+        (
+            "of this container".to_owned(),
+            Profile { entries: container::connection().into_iter().filter_map(entry).collect(), ..Profile::default() },
+        )
     }
 
     /// Errors: a command that writes is given servers that have none in common with those of the profile.

@@ -76,6 +76,30 @@ impl Transfer {
         })
     }
 
+    /// Sends a JSON document, unless it is null. Returns the status and the answer. `login`: the header `Authorization`.
+    pub fn exchange_json(
+        login: &str,
+        options: &Options,
+        (method, target): (&str, &str),
+        body: &Value,
+    ) -> Result<(u16, Value), Error> {
+        let (address, body) = (&options.servers[0], if body.is_null() { String::new() } else { body.to_string() });
+        let mut transfer = Transfer::begin(
+            Some(login),
+            options,
+            address,
+            (method, target),
+            body.len() as u64,
+            options.connect_timeout,
+        )?;
+        let failed = |error| Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error)));
+        let mut head = transfer.head().map_err(failed)?;
+        if head.status == 100 {
+            head = transfer.write_all(body.as_bytes()).and_then(|()| transfer.head()).map_err(failed)?;
+        }
+        Ok((head.status, transfer.json()))
+    }
+
     pub(super) fn begin(
         login: Option<&str>,
         options: &Options,
@@ -92,8 +116,9 @@ impl Transfer {
             .header(header::CONNECTION, "close")
             .header(header::CONTENT_LENGTH, bytes);
         if bytes > 0 {
-            request =
-                request.header(header::EXPECT, "100-continue").header(header::CONTENT_TYPE, "application/octet-stream");
+            // Backups are posted, and documents are put.
+            let kind = if method == "PUT" { "application/json" } else { "application/octet-stream" };
+            request = request.header(header::EXPECT, "100-continue").header(header::CONTENT_TYPE, kind);
         }
         let (upload, wants_body) = (Upload::of(bytes), Arc::new(Flag::default()));
         let mut request = request.body(upload.clone()).map_err(|why| Error::Protocol(format!("{address}: {why}")))?;

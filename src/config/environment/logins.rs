@@ -11,6 +11,8 @@ impl Written {
         let mut file = String::new();
         if clients == Some(true) {
             let users = users(variables, "ZOO_SERVER")?;
+            // Commands in the container log in with these.
+            variables.left.retain(|name, _| !matches!(&**name, "ZOO_CLIENT_USER" | "ZOO_CLIENT_PASSWORD"));
             file += &section("Server", "user_", &users);
             self.owners = users.into_iter().map(|(user, _)| user).collect();
             self.set("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider");

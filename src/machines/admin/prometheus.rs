@@ -202,6 +202,15 @@ fn gauges(page: &mut Page, report: &Report) {
     for (id, micros) in replica.member.iter().flat_map(|member| &member.round_trips_us) {
         page.sample("", &[("server", &id.to_string())], *micros as f64 / 1e6);
     }
+    page.family("ringkeeper_voter_connected", "gauge", "leader: for each other voter, 1 if it is connected");
+    if let Some(member) = &replica.member
+        && let (Some(leading), Ok(view)) = (&member.leading, ringkeeper_zab::View::parse(&member.view))
+    {
+        for id in view.voters().filter(|id| *id != member.me) {
+            let is_connected = leading.learners.iter().any(|learner| learner.server == id);
+            page.sample("", &[("server", &id.to_string())], u8::from(is_connected));
+        }
+    }
     for gauge in OWN_GAUGES.iter().chain(GAUGES) {
         page.family(gauge.name, "gauge", gauge.help);
         if let Some(value) = (gauge.read)(&inputs) {

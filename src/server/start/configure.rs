@@ -98,6 +98,7 @@ fn boot_and_serve(
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let board = setup.host.clone();
     let extras = Extras {
+        stop_delay_ms: config.stop_delay_ms(),
         packs_journal: config.journal.pack_journal,
         history_settings: Some(effective.clone()),
         journal_cpus: background.as_ref().map(Background::journal_cpus),

@@ -228,6 +228,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
 /// What a server with a configuration has beyond its [`Setup`].
 #[derive(Default)]
 pub(super) struct Extras {
+    pub stop_delay_ms: i64,
     pub packs_journal: bool,
     pub history_settings: Option<ringkeeper_console::Effective>,
     pub journal_cpus: Option<CpuSet>,
@@ -296,7 +297,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     connect(replica.calls.sender(), shards.map(|shard| shard.calls.sender()).collect());
     extras.machines.show_loads(plan.assignments.iter().map(|it| it.meter.shown()).collect());
     let (threads, backend) = plan.start()?;
-    let ended = wait_for_end(&signals, &stop, extras.trimmer, || {
+    let ended = wait_for_end(&signals, &stop, extras.stop_delay_ms, extras.trimmer, || {
         banner(&setup, &addresses, &backend);
         ready(&addresses, &backend);
         if let Some(mut host) = extras.host {
@@ -370,6 +371,7 @@ fn bind_for_peers(setup: &Setup, signals: &StopSignals) -> Result<Option<PeerLis
 fn wait_for_end(
     signals: &StopSignals,
     stop: &Stop,
+    delay_ms: i64,
     mut trimmer: Option<Trimmer>,
     serving: impl FnOnce(),
 ) -> Result<(), ServeError> {
@@ -378,6 +380,10 @@ fn wait_for_end(
     while !stop.has_ended() {
         let pause_ms = trimmer.as_mut().map(|it| it.trim_if_needed() as i64);
         if signals.wait(&stop.bell, pause_ms).map_err(failed)? == Woken::Signal {
+            if delay_ms > 0 && serving.is_none() {
+                tracing::info!(delay_ms, "told to stop; serving until ringkeeper.stopDelayMs is over");
+                signals.wait(&stop.bell, Some(delay_ms)).map_err(failed)?;
+            }
             tracing::info!("stopping: no new connections, what was taken in is being written");
             stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quiescing });
             wait_for_rest(signals, stop)?;

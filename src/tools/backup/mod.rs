@@ -6,7 +6,7 @@
 //!   verify.rs    loads all of a backup                   directory.rs  the files of such a directory
 //!   restore.rs   all data, or one subtree                log.rs        the format of its logs
 //!   progress.rs  lines on standard error                 followed.rs   the past in such a directory
-//!   prepare.rs   a data directory from a backup
+//!   prepare.rs   a data directory from a backup          rotation.rs   a directory of single backups
 //! ```
 
 mod contents;
@@ -18,11 +18,12 @@ mod members;
 mod prepare;
 mod progress;
 mod restore;
+mod rotation;
 mod save;
 mod verify;
 
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use crate::operate::at;
@@ -42,6 +43,16 @@ enum Command {
     Verify(verify::VerifyArgs),
     /// Restore all data or one subtree from a backup, or prepare a new member's data directory.
     Restore(restore::RestoreArgs),
+    /// List the backups in a directory of `save --rotate`, oldest first.
+    List {
+        /// The directory
+        dir: PathBuf,
+    },
+    /// Write a backup file to standard output, to copy it out of a container.
+    Cat {
+        /// The backup
+        file: PathBuf,
+    },
 }
 
 pub fn run(args: &BackupArgs) -> ExitCode {
@@ -49,6 +60,8 @@ pub fn run(args: &BackupArgs) -> ExitCode {
         Command::Save(args) => save::run(args).map_err(code("RK7010")),
         Command::Verify(args) => verify::run(args).map_err(code("RK7011")),
         Command::Restore(args) => restore::run(args).map_err(code("RK7014")),
+        Command::List { dir } => rotation::list(dir).map(|()| ExitCode::SUCCESS).map_err(code("RK7011")),
+        Command::Cat { file } => rotation::cat(file).map(|()| ExitCode::SUCCESS).map_err(code("RK7011")),
     };
     done.unwrap_or_else(|why| {
         note(&format!("ringkeeper: {why}"));

@@ -2,6 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal, Read, Write};
+use std::num::NonZeroUsize;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -15,7 +16,7 @@ use ringkeeper_wire::base::{WallMs, Zxid};
 use super::follow::{self, FollowArgs};
 use super::members::{Member, MemberArgs, Members};
 use super::progress::Meter;
-use super::{at, code, is_standard, note, say};
+use super::{at, code, is_standard, note, rotation, say};
 use crate::operate::with_progress;
 use crate::shell::text::size;
 
@@ -24,6 +25,10 @@ pub struct SaveArgs {
     /// The file to write; - is standard output
     #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size", "give_up"])]
     file: Option<PathBuf>,
+
+    /// Take FILE as a directory: add a verified backup to it, and keep the newest COUNT of this ensemble
+    #[arg(long, value_name = "COUNT", conflicts_with = "follow")]
+    rotate: Option<NonZeroUsize>,
 
     /// Continuously save every transaction to this directory, until the command is stopped
     #[arg(long, value_name = "DIR")]
@@ -42,11 +47,14 @@ pub fn run(args: &SaveArgs) -> Result<ExitCode, String> {
         let directory = args.follow.as_deref().expect("clap demands one of the two");
         return Err(code("RK7016")(follow::run(directory, &args.limits, members)));
     };
+    let rotation = args.rotate.map(|count| (path, count.get()));
+    let path = &if rotation.is_some() { path.join(rotation::UNVERIFIED) } else { path.clone() };
     let mut output = Output::open(path)?;
     let is_file = matches!(output, Output::Draft(_));
     let kept = if is_file && path.exists() { "; the earlier backup is as it was" } else { "" };
     let saved = from_any(&mut members, &mut output, |_| true).map_err(|fault| fault.explain(path, kept))?;
     output.finish().map_err(at(path))?;
+    let path = &rotation.map_or(Ok(path.clone()), |(dir, count)| rotation::rotate(dir, &saved, count))?;
     let Saved { bytes, zxid, member, .. } = saved;
     let place = if is_standard(path) { "standard output".into() } else { path.display().to_string() };
     let line = format!(

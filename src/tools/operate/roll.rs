@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use ringkeeper_client::http::is_on_this_host;
 use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
@@ -101,6 +102,11 @@ impl EnsembleClient {
         self.certificate_problems = Mutex::default();
         let everybody: Vec<ServerId> = members.iter().map(|member| member.id).collect();
         let mut roll = Roll::call(view, &everybody, |id| self.srvr(id));
+        let forwarded = forwarded_ports(&roll, &self.ids);
+        if !forwarded.is_empty() {
+            self.addresses.extend(forwarded);
+            roll = Roll::call(roll.view, &everybody, |id| self.srvr(id));
+        }
         if let Some(joiner) =
             joiner.filter(|it| !self.addresses.contains_key(&it.id) && self.has_unknown_looking_server())
         {
@@ -179,6 +185,20 @@ fn is_unique(listed: &BTreeMap<ServerId, PeerAddress>, address: &PeerAddress) ->
 /// Whether the member's own line has the port to ask.
 pub fn has_exact_port(member: &Member, options: &Options) -> bool {
     options.tls.is_none() && member.client.is_some()
+}
+
+/// Ports of this host that lead to members whose listed addresses are silent, as those of `kubectl port-forward` do.
+pub fn forwarded_ports(roll: &Roll, ids: &BTreeMap<PeerAddress, u8>) -> Vec<(ServerId, PeerAddress)> {
+    let member = |byte: u8| match Vec::from_iter(roll.answers.iter().filter(|(id, _)| id.0 as u8 == byte))[..] {
+        [(id, Answer::Silent(_))] if !roll.view.members.get(id)?.hosts().any(is_loopback) => Some(*id),
+        _ => None,
+    };
+    let local = ids.iter().filter(|(address, _)| is_on_this_host(address));
+    local.filter_map(|(address, byte)| Some((member(*byte)?, address.clone()))).collect()
+}
+
+fn is_loopback(host: &str) -> bool {
+    is_on_this_host(&PeerAddress { host: host.to_owned(), port: 0 })
 }
 
 /// The client ports of `members`. `ids`: the low byte of the id behind addresses of the command line. No address stands

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 use std::{env, fs};
 
-use ringkeeper_auth::sasl::{Account, jaas};
+use ringkeeper_auth::sasl::{Account, User, jaas};
 use ringkeeper_auth::tls;
 use ringkeeper_client::{Login, Options, open_store, read_password};
 use ringkeeper_config::{Machine, jvm, properties};
@@ -28,7 +28,7 @@ pub struct Installation {
 
 impl Installation {
     /// Takes `--config DIR` off the front of `words`.
-    pub fn find(called_as: &Path, words: &mut &[String]) -> Installation {
+    pub fn find(called_as: &Path, words: &mut &[String], fallback: Option<PathBuf>) -> Installation {
         let bin = match called_as.parent().filter(|folder| *folder != Path::new("")) {
             Some(folder) => std::path::absolute(folder).ok(),
             None => env::split_paths(&env::var_os("PATH").unwrap_or_default())
@@ -41,7 +41,11 @@ impl Installation {
                 *words = rest;
                 folder.into()
             }
-            _ => env::var_os("ZOOCFGDIR").map(PathBuf::from).or(usual).unwrap_or_else(|| "/etc/ringkeeper".into()),
+            _ => env::var_os("ZOOCFGDIR")
+                .map(PathBuf::from)
+                .or(fallback)
+                .or(usual)
+                .unwrap_or_else(|| "/etc/ringkeeper".into()),
         };
         let environment =
             env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
@@ -69,7 +73,14 @@ impl Installation {
         }
         all.extend(file.map(read_properties).transpose()?.unwrap_or_default());
         let tls = is(&all, "zookeeper.client.secure", "true").then(|| tls_client(&all)).transpose()?;
-        Ok(Options { tls, login: login(&all)?, ..Options::new(servers)? })
+        // As in Bitnami's image.
+        let of_container = self
+            .variable("ZOO_ENABLE_AUTH")
+            .filter(|it| matches!(*it, "yes" | "true" | "1"))
+            .filter(|_| !is(&all, "zookeeper.sasl.client", "false"))
+            .and(self.variable("ZOO_CLIENT_USER").zip(self.variable("ZOO_CLIENT_PASSWORD")));
+        let login = login(&all)?.or(of_container.map(|(name, password)| Login::Sasl(User::new(name, password))));
+        Ok(Options { tls, login, ..Options::new(servers)? })
     }
 }
 

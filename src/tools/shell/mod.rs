@@ -78,6 +78,12 @@ pub fn run(args: ShellArgs) -> ExitCode {
 
 /// Does the work of Apache's script, if the binary was called by the name of one.
 pub fn run_as_script() -> Option<ExitCode> {
+    run_as_script_in(|| None)
+}
+
+/// As [`run_as_script`]. `config_dir` finds the configuration's folder, where neither a flag nor a variable names it.
+#[doc(hidden)]
+pub fn run_as_script_in(config_dir: impl FnOnce() -> Option<PathBuf>) -> Option<ExitCode> {
     let mut arguments = std::env::args_os();
     let called_as = PathBuf::from(arguments.next()?);
     let script = match called_as.file_stem()?.to_str()? {
@@ -88,7 +94,7 @@ pub fn run_as_script() -> Option<ExitCode> {
     };
     let words: Vec<String> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
     let mut words = words.as_slice();
-    let installation = Installation::find(&called_as, &mut words);
+    let installation = Installation::find(&called_as, &mut words, config_dir());
     Some(script(installation, words))
 }
 

@@ -4,6 +4,7 @@
 //! the given addresses are known.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
 use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
@@ -15,7 +16,7 @@ use serde_json::Value;
 use super::ask::{self, Srvr, both};
 use crate::admin::{AdminAddress, Identity, seen_from};
 use crate::operate::listed;
-use crate::operate::roll::{PORT_UNKNOWN, client_ports, has_exact_port};
+use crate::operate::roll::{PORT_UNKNOWN, client_ports, forwarded_ports, has_exact_port};
 
 #[derive(Debug, Default)]
 pub struct Observed {
@@ -29,6 +30,8 @@ pub struct Observed {
     pub strangers: Vec<Server>,
     /// A member has opened a session, which takes a quorum.
     pub has_session: bool,
+    /// Silent members with a name in Kubernetes that does not resolve.
+    pub unresolved_pods: Vec<ServerId>,
     /// Why servers that say that they serve have given none.
     pub refusals: Vec<Error>,
 }
@@ -222,6 +225,7 @@ impl Start<'_> {
                 ports.insert(member.id, client_address(member, port, true));
             }
         }
+        ports.extend(forwarded_ports(&roll, &ids));
         if ports != guessed {
             roll = self.roll(&list, &ports, &answers);
         }
@@ -245,7 +249,8 @@ impl Start<'_> {
         }
         match_the_rest(&mut servers, &mut strangers);
         roll.answers.extend(servers.iter().filter_map(|it| Some((it.id?, it.srvr.answer.clone()))));
-        Observed { roll: Some(roll), servers, strangers, ..Observed::default() }
+        let unresolved_pods = servers.iter().filter(|it| is_unresolved_pod(it)).filter_map(|it| it.id).collect();
+        Observed { roll: Some(roll), servers, strangers, unresolved_pods, ..Observed::default() }
     }
 
     /// A port that was silent is not waited for again.
@@ -264,6 +269,11 @@ impl Start<'_> {
             srvr.answer
         })
     }
+}
+
+fn is_unresolved_pod(server: &Server) -> bool {
+    let is_unresolved = |at: &PeerAddress| (&*at.host, at.port).to_socket_addrs().is_err();
+    server.srvr.text.is_empty() && server.is_pod() && server.address.as_ref().is_some_and(is_unresolved)
 }
 
 fn of_another(admin: &AdminAddress) -> String {
@@ -333,6 +343,10 @@ impl Server {
             None if self.srvr.text.is_empty() => "silent",
             None => "looking",
         }
+    }
+
+    pub fn is_pod(&self) -> bool {
+        self.address.as_ref().is_some_and(|at| at.host.contains(".svc."))
     }
 
     pub fn name(&self) -> String {

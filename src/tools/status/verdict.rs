@@ -120,6 +120,7 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
     }
     for server in observed.servers.iter().filter(|it| it.id.is_none_or(|id| !roll.is_in_step(id))) {
         match conflicts_of(server, observed) {
+            _ if server.id.is_some_and(|id| observed.unresolved_pods.contains(&id)) => of_pod(server, observed, found),
             others if others.is_empty() => of_member(server, Some(roll), has_quorum, found),
             others => {
                 let what = format!("has the data of another ensemble than server {} (RK3207)", listed(others));
@@ -271,6 +272,21 @@ fn of_certificates(observed: &Observed, found: &mut Findings) {
     while let Some(problem) = problems.pop() {
         found.add(Level::Problem, None, problem, if problems.is_empty() { next } else { "" });
     }
+}
+
+/// A member whose name in Kubernetes does not resolve.
+fn of_pod(server: &Server, observed: &Observed, found: &mut Findings) {
+    let (what, next) = match observed.servers.iter().any(|it| it.is_pod() && !it.srvr.text.is_empty()) {
+        true => (
+            "has no pod: its name does not resolve",
+            "Look at `kubectl get pods`. More: `ringkeeper help RingkeeperVoterMissing`",
+        ),
+        false => (
+            "was not asked: this host does not know the names of pods",
+            "Forward a port of each member and name all in --server, or run this command with `kubectl exec`.",
+        ),
+    };
+    found.add(Level::Problem, Some(server), what, next);
 }
 
 /// A server that is not in step.

@@ -1,0 +1,34 @@
+{{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
+{{- if $d.serves }}
+{{- $variables := list }}{{ $mounts := list }}{{ $volumes := list }}{{ $flags := list }}{{ $auth := $v.auth.client }}
+{{- if $d.reconfig }}
+  {{- $variables = include "ringkeeper.asSuper" . | fromYamlArray }}
+{{- else if and $auth.enabled $auth.clientUser }}
+  {{- $secret := tpl $auth.existingSecret . | default (print $d.name "-client-auth") }}
+  {{- $variables = include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $secret "client-password") | fromYamlArray }}
+  {{- $flags = list "--login=sasl" (print "--user=" $auth.clientUser) }}
+{{- end }}
+{{- if $v.service.disableBaseClientPort }}
+  {{- $store := $d.stores.client }}{{ $sources := list (dict "secret" (dict "name" $store.secret)) }}
+  {{- $server := include "ringkeeper.variables" (include "ringkeeper.environment" . | fromYamlArray) | fromJson }}
+  {{- $flags = append $flags "--any-host-name" }}
+  {{- range $kind, $flag := dict "Truststore" "--trust-store" "Keystore" "--key-store" }}
+    {{- $flags = append $flags (printf "%s=/tls/%s" $flag (get $store $kind)) }}
+    {{- with get $server (printf "ZOO_TLS_CLIENT_%s_PASSWORD" (upper $kind)) }}
+      {{- $sources = append $sources (dict "secret" (dict "name" .name "items" (list (dict "key" .key "path" $kind)))) }}
+      {{- $flags = append $flags (printf "%s-password-file=/tls/%s" $flag $kind) }}
+    {{- end }}
+  {{- end }}
+  {{- $volumes = list (dict "name" "tls" "projected" (dict "sources" $sources)) }}{{ $mounts = list (dict "name" "tls" "mountPath" "/tls") }}
+{{- end }}
+{{- $port := get $v.containerPorts (first $d.clientPorts) }}{{ $commands := dict }}{{ $steps := list }}
+{{- range until (int $d.count) }}
+  {{- $server := printf "--server=%s-%d.%s:%v" $d.name . $d.domain $port }}
+  {{- $_ := set $commands (print "create-" .) (list "shell" "create" "--ephemeral" "--sequential" "/helm-test-" $server "--connect-timeout=45s") }}
+  {{- if or $d.reconfig . }}{{ $_ = set $commands "members" (list "member" "list" "--strict" $server) }}{{ end }}
+{{- end }}
+{{- range $name, $words := $commands }}
+  {{- $steps = append $steps (dict "name" $name "words" (concat $words $flags) "env" $variables "volumeMounts" $mounts) }}
+{{- end }}
+{{ include "ringkeeper.job" (list . (dict "name" "test" "component" "test" "retries" 0 "steps" $steps "pod" (dict "volumes" $volumes) "hook" "test")) }}
+{{- end }}

@@ -1,0 +1,51 @@
+//! `container check`: the chart runs it before it touches a pod.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use ringkeeper_config::assemble::assemble_all;
+use ringkeeper_config::environment::{Places, Written};
+use ringkeeper_config::{ConfigErrorKind, Machine, Outside, Request};
+
+use super::Refusal;
+
+const ZOO_CFG: &str = "/conf/zoo.cfg";
+
+/// A host with nothing but this zoo.cfg.
+struct Bare(Vec<u8>);
+
+impl Outside for Bare {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        (path == Path::new(ZOO_CFG)).then(|| self.0.clone()).ok_or(io::ErrorKind::NotFound.into())
+    }
+    fn resolve(&self, host: &str) -> Option<IpAddr> {
+        Some(host.parse().unwrap_or(Ipv4Addr::LOCALHOST.into()))
+    }
+    fn variable(&self, name: &str) -> Option<String> {
+        Machine.variable(name)
+    }
+}
+
+/// `links`: the new pods' own word first, then those of all pods that they can join.
+pub fn check(links: &[String]) -> Result<(), Refusal> {
+    let running = std::env::var("RUNNING_LINKS").unwrap_or_default();
+    // Without scaling, a word ends before the client port.
+    if let Some(new) =
+        links.first().filter(|_| !links.iter().any(|it| it.starts_with(&running) || running.starts_with(it)))
+    {
+        let text = format!(
+            "pods with {new} could not join the running ones, which have {running}. Change tls.quorum and auth.quorum one mode \
+             at a time; for other ports or names, set replicaCount=0 first [RK1508]"
+        );
+        return Err(Refusal { text, exit_code: 2 });
+    }
+    let places = Places { data: "/data".into(), journal: "/data".into(), secrets: "/secrets".into() };
+    let written = Written::of(&mut super::environment(), &places)?;
+    let (config, errors) = assemble_all(&Request::file(ZOO_CFG), &Bare(written.zoo_cfg(b"")));
+    // Other errors may come from the files and Secrets that this pod lacks.
+    let mut errors = errors.into_iter().chain(config.refusals);
+    errors
+        .find(|it| matches!(it.kind, ConfigErrorKind::Value | ConfigErrorKind::Unsupported))
+        .map_or(Ok(()), |it| Err(it.into()))
+}

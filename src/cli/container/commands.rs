@@ -1,0 +1,57 @@
+//! The defaults of commands that run in a server's container.
+
+use std::env;
+use std::path::{Path, PathBuf};
+
+use ringkeeper_config::Config;
+
+use super::layout::Layout;
+use crate::cli::health::from_here;
+
+/// `None` outside a container: a host may have one of these paths for another purpose.
+pub fn own_zoo_cfg() -> Option<PathBuf> {
+    let is_container = env::var_os("KUBERNETES_SERVICE_HOST").is_some()
+        || ["/.dockerenv", "/run/.containerenv"].iter().any(|it| Path::new(it).exists());
+    let layout = is_container.then(|| Layout::find(&mut super::environment()))?.ok()?.ok()?;
+    Some(layout.zoo_cfg()).filter(|it| it.exists())
+}
+
+/// Keys of a profile that lead to this container's server, where the usual defaults do not.
+pub fn connection() -> Vec<(&'static str, String)> {
+    let config = own_zoo_cfg().and_then(|_| Config::inspect(&super::request().ok()??).ok());
+    config.map_or_else(Vec::new, |config| [ports(&config), login(&config)].concat())
+}
+
+fn ports(config: &Config) -> Vec<(&'static str, String)> {
+    let (plain, secure) = (config.client.client_addr, &config.client.secure);
+    let mut keys = Vec::from_iter(plain.or(secure.addr).map(|it| ("server", from_here(it).to_string())));
+    keys.retain(|(_, server)| server != ringkeeper_client::ConnectArgs::DEFAULT_SERVER);
+    let admin = config.http.admin.iter().filter(|it| it.speaks_plain);
+    keys.extend(admin.map(|it| ("admin", format!("http://{}", from_here(it.address)))));
+    if plain.is_none() && secure.tls.trust_store.location.is_some() {
+        let files = [
+            ("trust-store", &secure.tls.trust_store.location),
+            ("trust-store-password-file", &secure.tls.trust_store.password_path),
+            ("key-store", &secure.tls.key_store.location),
+            ("key-store-password-file", &secure.tls.key_store.password_path),
+        ];
+        keys.extend(files.into_iter().filter_map(|(key, file)| Some((key, file.as_ref()?.display().to_string()))));
+        // The certificate need not name the loopback address.
+        keys.push(("any-host-name", "true".to_owned()));
+    }
+    keys
+}
+
+fn login(config: &Config) -> Vec<(&'static str, String)> {
+    let has =
+        |name: &str| [name, &format!("{name}_FILE")].iter().any(|it| env::var_os(it).is_some_and(|it| !it.is_empty()));
+    let schemes = &config.auth.enforce_auth_schemes;
+    let admits_super = schemes.is_empty() || schemes.iter().any(|it| it == "digest");
+    match env::var("ZOO_CLIENT_USER") {
+        _ if has("RINGKEEPER_SUPER_PASSWORD") && admits_super => vec![("user", "super".to_owned())],
+        Ok(user) if has("ZOO_CLIENT_PASSWORD") && config.auth.login.is_some() => {
+            vec![("user", user), ("login", "sasl".to_owned())]
+        }
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,80 @@
+//! A volume whose stored list of members names other pods. It may be a copy, and those pods may serve production.
+
+use std::fs;
+use std::path::Path;
+
+use ringkeeper_config::environment::Written;
+use ringkeeper_config::{properties, rewrite, value_in};
+use ringkeeper_tools::operate::{self, DetachArgs};
+use ringkeeper_zab::Member;
+
+use super::layout::Layout;
+use super::{environment, write};
+
+/// A line of the stored list, if that shares no member with the variables. Only in a StatefulSet are the variables
+/// known to be current: elsewhere a reconfig may have left them behind.
+pub fn origin(zoo_cfg: &Path, written: &Written) -> Option<String> {
+    std::env::var_os("RINGKEEPER_FIRST_ID")?;
+    let stored = members(&fs::read(value_in(&fs::read(zoo_cfg).ok()?, "dynamicConfigFile")?).ok()?);
+    let wanted = members(&written.zoo_cfg(b""));
+    let has_same_place = |old: &Member| wanted.iter().any(|new| new.has_wildcard() || are_of_one_set(old, new));
+    stored.first().filter(|_| !wanted.is_empty() && !stored.iter().any(has_same_place)).map(Member::to_text)
+}
+
+/// Whether the addresses differ at most in the pod's ordinal.
+fn are_of_one_set(one: &Member, other: &Member) -> bool {
+    let [one, other] = [one, other].map(|member| {
+        let mut address = member.addresses[0].clone();
+        let (pod, domain) = address.host.split_once('.').unwrap_or((&address.host, ""));
+        address.host = format!("{}.{domain}", pod.trim_end_matches(|it: char| it.is_ascii_digit()));
+        address
+    });
+    one == other
+}
+
+fn members(file: &[u8]) -> Vec<Member> {
+    let lines = properties::parse(file).unwrap_or_default().into_iter().filter(|it| it.key.starts_with("server."));
+    lines.flat_map(|it| Member::parse(&format!("{}={}", it.key, it.value))).collect()
+}
+
+/// `ringkeeper detach`. On a copied volume it also drops the stored list and the members' key.
+pub fn detach(args: &DetachArgs) -> Result<(), String> {
+    let zoo_cfg = &args.zoo_cfg;
+    let Some(written) = written_to(zoo_cfg).filter(|it| origin(zoo_cfg, it).is_some()) else {
+        return operate::detach(args);
+    };
+    // The waiting server starts when zoo.cfg changes, so that comes last.
+    let next = rewrite::beside(zoo_cfg, "detached");
+    write(&next, &written.zoo_cfg(b""), 0o600).map_err(|it| it.text)?;
+    let folder =
+        value_in(&written.zoo_cfg(b""), "dataDir").map(|dir| Path::new(&dir).join(ringkeeper_sys::layout::OURS));
+    if folder.is_none_or(|it| it.exists()) {
+        operate::detach(&DetachArgs { zoo_cfg: next.clone() })?;
+    }
+    let failed = |error| super::unusable(zoo_cfg, &error).text;
+    for file in [rewrite::next_file(zoo_cfg), rewrite::beside(zoo_cfg, "key")].iter().filter(|it| it.exists()) {
+        fs::remove_file(file).map_err(failed)?;
+    }
+    ringkeeper_sys::durable::rename(&next, zoo_cfg).map_err(failed)?;
+    println!("The members are those of ZOO_SERVERS now.");
+    Ok(())
+}
+
+/// What the variables ask for, if `zoo_cfg` is the file that this container writes.
+fn written_to(zoo_cfg: &Path) -> Option<Written> {
+    let variables = &mut environment();
+    let layout = Layout::find(variables).ok()?.ok().filter(|it| it.zoo_cfg() == zoo_cfg)?;
+    let Layout::Written(places) = layout else { return None };
+    Written::of(variables, &places).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_name_namespace_or_port_is_another_set() {
+        let all = members(b"server.1=zk-0.zk.a:1:2\nserver.2=zk-14.zk.a:1:2\nserver.3=zk2-0.zk.a:1:2\nserver.4=zk-0.zk.b:1:2\nserver.5=zk-0.zk.a:1:3");
+        assert_eq!(Vec::from_iter(all.iter().map(|it| are_of_one_set(&all[0], it))), [true, true, false, false, false]);
+    }
+}

@@ -1,0 +1,59 @@
+//! A directory of single backups: `backup save --rotate`, and `list` and `cat` for a container without a shell.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ringkeeper_sys::durable;
+
+use super::contents::Contents;
+use super::save::{Output, Saved};
+use super::{at, say};
+use crate::operate::records::utc;
+use crate::shell::text::size;
+
+/// A backup has this name until it is verified.
+pub const UNVERIFIED: &str = "unverified";
+const EXTENSION: &str = ".snapshot";
+
+/// Verifies the new backup in `dir`, names it `TIME-IDENTITY.snapshot`, and keeps the newest `count`. Only those of the
+/// same ensemble count: after a disaster, backups of a new, empty ensemble must not push out the good ones.
+pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Result<PathBuf, String> {
+    let new = dir.join(UNVERIFIED);
+    let contents = Contents::load(&new)?;
+    contents.compare_digests().map_err(at(&new))?;
+    let identity = contents.ensemble.identity.as_deref().filter(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let ending = format!("Z-{}{EXTENSION}", identity.unwrap_or("unknown"));
+    let name = utc(saved.time).replace([':', 'Z'], "") + &ending;
+    durable::rename(&new, &dir.join(&name)).map_err(at(&new))?;
+    let earlier = names(dir)?.into_iter().filter(|it| it.len() == name.len() && it.ends_with(&ending) && *it != name);
+    for old in earlier.rev().skip(count - 1).map(|name| dir.join(name)) {
+        fs::remove_file(&old).map_err(at(&old))?;
+    }
+    Ok(dir.join(name))
+}
+
+/// Oldest first.
+fn names(dir: &Path) -> Result<Vec<String>, String> {
+    let all = fs::read_dir(dir).map_err(at(dir))?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let mut names = Vec::from_iter(all.filter(|name| name.ends_with(EXTENSION)));
+    names.sort();
+    Ok(names)
+}
+
+pub fn list(dir: &Path) -> Result<(), String> {
+    for path in names(dir)?.iter().map(|name| dir.join(name)) {
+        say(&format!("{}  {}", path.display(), size(path.metadata().map_err(at(&path))?.len() as i64)));
+    }
+    Ok(())
+}
+
+pub fn cat(path: &Path) -> Result<(), String> {
+    // This refuses a terminal.
+    Output::open(Path::new("-"))?;
+    let mut output = io::stdout().lock();
+    File::open(path)
+        .and_then(|mut file| io::copy(&mut file, &mut output))
+        .and_then(|_| io::Write::flush(&mut output))
+        .map_err(at(path))
+}

@@ -1,0 +1,3 @@
+replicaCount: 3
+backup: {schedule: "@daily"}
+diagnosticMode: {enabled: true}
