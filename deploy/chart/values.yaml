@@ -118,7 +118,8 @@ customReadinessProbe: {}
 customStartupProbe: {}
 lifecycleHooks: {}
 # A stopping pod serves for so long, until the Service has forgotten it. At most half of the grace period.
-stopDelaySeconds: 5
+# When empty 5, or 15 in rendered manifests with scaling.
+stopDelaySeconds: ""
 terminationGracePeriodSeconds: 30
 # When empty, 100m of CPU and 128Mi are requested, without limits.
 resources: {}

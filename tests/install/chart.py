@@ -75,7 +75,7 @@ def old_names_count():
 def new_names_count():
     with cluster_with() as flags:
         objects = rendered(*flags, "-f", HERE / "values/everything.yaml")
-        job = rendered(*flags, "-f", HERE / "values/everything.yaml", "--set=image.tag=0.3.0")["Job-prepare"]["spec"]["template"]["spec"]
+        job = rendered(*flags, "-f", HERE / "values/everything.yaml", "--set=image.tag=0.3.0")["Job-shrink"]["spec"]["template"]["spec"]
     container, variables = member(objects)
     passwords = {key: base64.b64decode(value) for key, value in objects["Secret-client-auth"]["data"].items()}
     same((variables["ZOO_SNAPCOUNT"], "1000000"), (variables["ZOO_MAX_CLIENT_CNXNS"], "0"), (variables["ZOO_TICK_TIME"], "500"),

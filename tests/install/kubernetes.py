@@ -41,7 +41,7 @@ def explained(check, begins_story):
     try:
         return check()
     except Exception:
-        print(shell("kubectl get pods; kubectl logs -l app.kubernetes.io/name --all-containers --prefix --ignore-errors --tail 12 || :"))
+        print(shell("kubectl get pods; kubectl logs -l app.kubernetes.io/name --all-containers --prefix --ignore-errors --tail 6 || :"))
         raise
 
 

@@ -3,7 +3,9 @@
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
-{{- $delay := min (mul $v.stopDelaySeconds 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
+{{- /* `kubectl apply` starts the Job that removes members while their pods already stop. */ -}}
+{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default (ternary 15 5 (and $d.reconfig (not $d.asksCluster))) -}}
+{{- $delay = min (mul $delay 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
 {{- $delay = ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $delay) $d.isOldImage -}}
 {{- $plain := dict
   "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s%s %s" $ports.adminServer $session $delay ($v.jvmFlags | default "") | trim)

@@ -105,7 +105,7 @@ enableServiceLinks: {{ $v.enableServiceLinks }}
 {{- end -}}
 
 {{/*
-(context, {component, steps, pod}): a pod's template. A step has the `words` after `ringkeeper`, and further fields of its container.
+(context, {component, steps, atOnce, pod}): a pod's template. A step has the `words` after `ringkeeper`, and further fields of its container.
 Init containers run one after the other.
 */}}
 {{- define "ringkeeper.commands" -}}
@@ -116,7 +116,8 @@ Init containers run one after the other.
   {{- $containers = append $containers (set $container "resources" (.resources | default $small)) -}}
 {{- end -}}
 {{- $pod := dict "restartPolicy" "Never" "containers" (list (last $containers)) -}}
-{{- with initial $containers }}{{ $_ := set $pod "initContainers" . }}{{ end -}}
+{{- if $own.atOnce }}{{ $_ := set $pod "containers" $containers -}}
+{{- else if initial $containers }}{{ $_ := set $pod "initContainers" (initial $containers) }}{{ end -}}
 metadata:
   {{- include "ringkeeper.marks" (list $top (dict "component" $own.component "annotations" $top.Values.scaling.podAnnotations)) | trim | nindent 2 }}
 spec: {{- mergeOverwrite (include "ringkeeper.pod" $top | fromYaml) $pod ($own.pod | default dict) | toYaml | nindent 2 }}
@@ -129,6 +130,7 @@ spec: {{- mergeOverwrite (include "ringkeeper.pod" $top | fromYaml) $pod ($own.p
 {{- if not (and $own.hook $d.asksCluster) }}{{ $name = print $name "-" (print $top.Release.Revision " " $d.count $template | sha256sum | trunc 8) }}{{ end -}}
 {{- with $own.hook -}}
   {{- $annotations = dict "helm.sh/hook" . "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+  {{- $_ := set $annotations "helm.sh/hook-weight" (ternary "-1" "0" (eq $own.name "check")) -}}
 {{- end -}}
 ---
 apiVersion: batch/v1

@@ -44,7 +44,6 @@ and puts what follows from them into .Values.derived.
 {{/* With --reuse-values Helm takes the defaults of the earlier chart, which lacks these. */}}
 {{- define "ringkeeper.newValues" -}}
 {{- $_ := merge . (dict "diagnosticMode" (dict) "backup" (dict "keep" 14 "size" "8Gi")) -}}
-{{- if kindIs "invalid" .stopDelaySeconds }}{{ $_ = set . "stopDelaySeconds" 5 }}{{ end -}}
 {{- range list .tls.quorum .auth.quorum }}{{ $_ = merge . (dict "mode" "require") }}{{ end -}}
 {{- end -}}
 

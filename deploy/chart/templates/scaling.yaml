@@ -1,9 +1,11 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
 {{- if $d.serves }}
-{{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s:%v" $d.domain $v.containerPorts.client) }}
+{{- /* A name of a pod that does not exist yet would stay in the DNS cache as missing. */}}
+{{- $service := printf "%s.%s.svc.%s:%v" $d.name $d.namespace $v.clusterDomain $v.service.ports.client }}
+{{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s-0.%s:%v,%s" $d.name $d.domain $v.containerPorts.client $service) }}
 {{- $login := prepend (include "ringkeeper.asSuper" . | fromYamlArray) $server }}
 {{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
-{{- $members := print $d.name "-members" }}{{ $before := list }}{{ $after := list }}
+{{- $members := print $d.name "-members" }}{{ $checks := list }}{{ $before := list }}{{ $after := list }}
 
 {{- if not $d.isOldImage }}
   {{- /* The new image reads the new settings. Their Secrets may not exist yet. */}}
@@ -16,7 +18,7 @@
     {{- $variables = append $variables (dict "name" "RUNNING_LINKS" "valueFrom" $running) }}
     {{- range $tls := list 0 -1 1 }}{{ range list 0 -1 1 }}{{ $words = append $words (include "ringkeeper.links" (list $ $tls .)) }}{{ end }}{{ end }}
   {{- end }}
-  {{- $before = list (dict "name" "check" "words" $words "env" $variables) }}
+  {{- $checks = list (dict "name" "check" "words" $words "env" $variables) }}
 {{- end }}
 
 {{- if and $d.reconfig $d.isOldImage }}
@@ -36,11 +38,11 @@
   {{- $after = list (dict "name" "set" "words" (concat $member (list "set" "$(LINES)")) "env" $variables) }}
 {{- end }}
 
-{{- with $before }}
-{{- /* Argo CD runs this hook before a first installation too, when the chart's account does not exist. */}}
+{{- range $name, $steps := dict "check" $checks "shrink" $before }}{{ with $steps }}
+{{- /* Argo CD runs these hooks before a first installation too, when the chart's account does not exist. */}}
 {{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
-{{ include "ringkeeper.job" (list $ (dict "name" "prepare" "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" "pre-upgrade,pre-rollback")) }}
-{{- end }}
+{{ include "ringkeeper.job" (list $ (dict "name" $name "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" "pre-upgrade,pre-rollback")) }}
+{{- end }}{{ end }}
 {{- with $after }}
 {{- $job := dict "component" "scaling" "retries" 6 "steps" . }}
 {{- /* A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. */}}

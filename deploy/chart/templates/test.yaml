@@ -30,5 +30,5 @@
 {{- range $name, $words := $commands }}
   {{- $steps = append $steps (dict "name" $name "words" (concat $words $flags) "env" $variables "volumeMounts" $mounts) }}
 {{- end }}
-{{ include "ringkeeper.job" (list . (dict "name" "test" "component" "test" "retries" 0 "steps" $steps "pod" (dict "volumes" $volumes) "hook" "test")) }}
+{{ include "ringkeeper.job" (list . (dict "name" "test" "component" "test" "retries" 2 "atOnce" true "steps" $steps "pod" (dict "volumes" $volumes) "hook" "test")) }}
 {{- end }}

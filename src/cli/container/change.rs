@@ -1,5 +1,6 @@
 //! `container check`: the chart runs it before it touches a pod.
 
+use std::cell::RefCell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -12,12 +13,16 @@ use super::Refusal;
 
 const ZOO_CFG: &str = "/conf/zoo.cfg";
 
-/// A host with nothing but this zoo.cfg.
-struct Bare(Vec<u8>);
+/// A host with nothing but this zoo.cfg. It notes the other files that were asked for.
+struct Bare(Vec<u8>, RefCell<Vec<String>>);
 
 impl Outside for Bare {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        (path == Path::new(ZOO_CFG)).then(|| self.0.clone()).ok_or(io::ErrorKind::NotFound.into())
+        if path == Path::new(ZOO_CFG) {
+            return Ok(self.0.clone());
+        }
+        self.1.borrow_mut().push(path.display().to_string());
+        Err(io::ErrorKind::NotFound.into())
     }
     fn resolve(&self, host: &str) -> Option<IpAddr> {
         Some(host.parse().unwrap_or(Ipv4Addr::LOCALHOST.into()))
@@ -42,9 +47,12 @@ pub fn check(links: &[String]) -> Result<(), Refusal> {
     }
     let places = Places { data: "/data".into(), journal: "/data".into(), secrets: "/secrets".into() };
     let written = Written::of(&mut super::environment(), &places)?;
-    let (config, errors) = assemble_all(&Request::file(ZOO_CFG), &Bare(written.zoo_cfg(b"")));
+    let host = Bare(written.zoo_cfg(b""), RefCell::default());
+    let (config, errors) = assemble_all(&Request::file(ZOO_CFG), &host);
     // Other errors may come from the files and Secrets that this pod lacks.
-    let mut errors = errors.into_iter().chain(config.refusals);
+    let missing = host.1.into_inner();
+    let mut errors =
+        errors.into_iter().chain(config.refusals).filter(|it| !missing.iter().any(|file| it.problem.contains(file)));
     errors
         .find(|it| matches!(it.kind, ConfigErrorKind::Value | ConfigErrorKind::Unsupported))
         .map_or(Ok(()), |it| Err(it.into()))

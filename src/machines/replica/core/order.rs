@@ -84,7 +84,7 @@ impl Core {
         self.propose_multi(submit, ops, ephemerals, now, |prep, op, txns| {
             // Each operation makes one transaction.
             if txns.len() % PREFETCHED == 0 {
-                prep.tree.prefetch(ops[txns.len()..].iter().take(PREFETCHED).map(|op| match op {
+                prep.tree.prefetch(ops.iter().skip(txns.len()).take(PREFETCHED).map(|op| match op {
                     MultiOp::Create(create) => create.path.as_bytes(),
                     MultiOp::Delete { path, .. } | MultiOp::SetData { path, .. } | MultiOp::Check { path, .. } => {
                         path.as_bytes()
