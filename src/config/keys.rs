@@ -356,6 +356,8 @@ pub static KEYS: &[Key] = &[
     key("connection_throttle_local_session_weight", Property, "1", Honoured(Number(1, I32, |d, v| d.config.client.connection_throttle.local_session_weight = v as u32)), "tokens charged for a new local session"),
     key("connection_throttle_renew_session_weight", Property, "2", Honoured(Number(1, I32, |d, v| d.config.client.connection_throttle.renew_session_weight = v as u32)), "tokens charged for a reconnection"),
     key("enforceQuota", Property, "false", Honoured(Flag(|d, v| d.config.auth.enforce_quota = v)), "reject writes that would exceed a hard quota"),
+    key("netty.server.outstandingHandshake.limit", Property, "-1", Honoured(Number(-1, I32, |_, _| {})), "unfinished TLS handshakes of clients, beyond which a new connection is closed; -1 = only their wait is limited"),
+    key("netty.server.earlyDropSecureConnectionHandshakes", Property, "false", Honoured(Flag(|_, _| {})), "while the server does not serve, close TLS connections before their handshake, also those of four-letter words"),
     key("netty.*", Property, "", Pointless(UNREAD, NETTY), "Netty details"),
     key("4lw.commands.whitelist", Property, "srvr", Honoured(Judged(parsers::four_letter_words)), "comma-separated four-letter words to enable; * = all"),
     key("clientTcpKeepAlive", Property, "false", Honoured(Flag(|d, v| d.config.client.tcp_keep_alive = v)), "enable TCP keepalive on client connections"),
@@ -459,7 +461,7 @@ pub static KEYS: &[Key] = &[
 
     // Ours.
     key("ringkeeper.ownLine", Ours, "", Ensemble(Judged(parsers::own_line)), "this member's server.N line while it is not in the server list; written by the server"),
-    key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "clients per second that a stopping member disconnects, so that they move to other members; raised to finish within 5 s"),
+    key("ringkeeper.drainPerSecond", Ours, "2000", Ensemble(Number(1, U32_MAX, |d, v| d.config.quorum.drain_per_second = v as u32)), "clients per second that a stopping member disconnects, so that they move to other members; 200 when unset and clients use TLS; raised to finish within 5 s"),
     key("ringkeeper.stopDelayMs", Ours, "0", Honoured(Reading::Native(0, U32_MAX, |_, _| {})), "how long, in ms, the server keeps serving after SIGTERM, while a load balancer forgets it; a second signal ends the delay"),
     key("ringkeeper.electionHoldMs", Ours, "10000", Ensemble(Reading::Native(0, U32_MAX, |_, _| {})), "how long, in ms, a member keeps client connections open during an election; 0 = close them at once"),
     key("ringkeeper.earlyCommit", Ours, "false", Ensemble(NativeBool(|_, _| {})), "with three voters, a follower at least 0.5 ms away answers a write once its own disk and the leader's have it, before the leader shows it"),

@@ -138,6 +138,25 @@ impl Config {
     }
 
     #[doc(hidden)]
+    pub fn handshake_limit(&self) -> Option<usize> {
+        let limit = super::value::parse_long(self.value("netty.server.outstandingHandshake.limit"))?;
+        usize::try_from(limit).ok().filter(|limit| *limit > 0)
+    }
+
+    #[doc(hidden)]
+    pub fn drops_handshakes_early(&self) -> bool {
+        self.value("netty.server.earlyDropSecureConnectionHandshakes").eq_ignore_ascii_case("true")
+    }
+
+    /// With TLS, the default is what one core signs with the slowest usual key.
+    #[doc(hidden)]
+    pub fn drain_per_second(&self) -> u64 {
+        let is_chosen = self.quorum.drain_per_second != super::QuorumConfig::default().drain_per_second
+            || self.effective.iter().any(|it| it.key == "ringkeeper.drainPerSecond" && it.place.is_some());
+        if self.client.secure.is_on() && !is_chosen { 200 } else { self.quorum.drain_per_second.into() }
+    }
+
+    #[doc(hidden)]
     pub fn stop_delay_ms(&self) -> i64 {
         super::value::parse_long(self.value("ringkeeper.stopDelayMs")).unwrap_or(0)
     }

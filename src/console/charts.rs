@@ -57,6 +57,9 @@ pub(super) struct Point {
     client_bytes: u64,
     /// Sessions that have expired since the point before.
     pub expired: u64,
+    /// Refused TLS handshakes and refused sessions, since the start.
+    #[serde(skip)]
+    pub refused: [u64; 2],
     /// Of the fuller of the two data directories.
     pub free_bytes: Option<u64>,
 }
@@ -68,6 +71,10 @@ fn cores(report: &Report) -> impl Iterator<Item = &Metrics> {
 /// A number of all cores together.
 pub(super) fn total(report: &Report, read: impl Fn(&Metrics) -> u64) -> u64 {
     cores(report).map(read).fold(0, u64::saturating_add)
+}
+
+pub(super) fn refused(report: &Report) -> [u64; 2] {
+    [Counter::TlsHandshakeExceeded, Counter::ConnectionRejected].map(|counter| total(report, |it| it.counter(counter)))
 }
 
 /// The 99th percentile of the values between two reports.
@@ -107,6 +114,7 @@ impl Point {
             (now.shards.iter().find_map(|shard| shard.tree.clone()).unwrap_or_default(), &now.replica.host);
         Point {
             at: now.replica.now_wall.0,
+            refused: refused(now),
             reads,
             writes,
             sent: counted(Counter::ResponseBytes) as f64 / seconds,

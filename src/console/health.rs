@@ -10,7 +10,7 @@ use ringkeeper_wire::base::Perms;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::charts::{HOUR_MS, Point, total};
+use super::charts::{HOUR_MS, Point, refused, total};
 use super::ensemble::{self, Ensemble};
 use super::user::User;
 use super::{Answer, forbidden, locked};
@@ -61,6 +61,8 @@ const CHECKS: &[Check] = &[
     ("Memory", Level::Warning, memory, "RingkeeperTreeFillsUp", "Delete znodes, or give every member more memory."),
     ("Full tree", Level::Bad, full_tree, "RingkeeperTreeIsFull", "Delete znodes, or raise ringkeeper.treeMemoryMb."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
+    ("Connection storm", Level::Warning, storm, "RingkeeperConnectionStorm", "Restart no member. The storm ends by itself."),
+    ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "Raise the limit of open files, or the connection throttle."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
     ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Restart no member. Correct the key store or the trust store."),
@@ -75,6 +77,12 @@ const MEMBER_DOWN: (&str, &str) =
 impl Observations<'_> {
     fn gauge(&self, name: &str) -> Option<i64> {
         self.report.replica.host.gauges.iter().find(|it| it.0 == name).map(|it| it.1)
+    }
+
+    /// The rise of one of the counts of [`refused`] in the last minute, if there is any.
+    fn refused(&self, kind: usize) -> Option<u64> {
+        let before = self.points.iter().rev().nth(self.last_minutes(1).len()).map_or(0, |it| it.refused[kind]);
+        refused(self.report)[kind].checked_sub(before).filter(|count| *count > 0)
     }
 
     fn last_minutes(&self, minutes: i64) -> &[Point] {
@@ -148,6 +156,14 @@ fn sessions(observed: &Observations<'_>) -> Verdict {
     let (expired, before) = (points.iter().map(|it| it.expired).sum::<u64>(), points.first()?.sessions);
     let counts = observed.report.replica.member.as_ref().is_none_or(|it| it.leading.is_some());
     counts.then(|| (expired > (before / 10).max(10), format!("{expired} have expired in five minutes")))
+}
+
+fn storm(observed: &Observations<'_>) -> Verdict {
+    Some((true, format!("{} TLS handshakes were refused in the last minute", observed.refused(0)?)))
+}
+
+fn refusals(observed: &Observations<'_>) -> Verdict {
+    Some((true, format!("{} in the last minute", observed.refused(1)?)))
 }
 
 fn memory(observed: &Observations<'_>) -> Verdict {

@@ -312,3 +312,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: bad, server: "4"}
             exp_annotations: {summary: "Voter 4 of bad is not connected to its leader.", runbook: ringkeeper help RingkeeperVoterMissing}
+
+  - interval: 1m
+    input_series:
+      - {series: 'tls_handshake_exceeded{job="bad", instance="bad1"}', values: "0x7 5000x3"}
+      - {series: 'tls_handshake_exceeded{job="good", instance="good1"}', values: "5000+1x10"}
+      - {series: 'connection_rejected{job="bad", instance="bad1"}', values: "0x10"}
+      - {series: 'connection_rejected{job="good", instance="good1"}', values: "0x10"}
+      - {series: 'ringkeeper_info{job="bad", instance="bad1"}', values: "1x10"}
+      - {series: 'ringkeeper_info{job="good", instance="good1"}', values: "1x10"}
+    alert_rule_test:
+      - alertname: RingkeeperConnectionStorm
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations: {summary: "bad1 refuses clients, because too many connect.", runbook: ringkeeper help RingkeeperConnectionStorm}

@@ -63,6 +63,14 @@ groups:
           summary: "{{ $labels.instance }} lags behind the rest of its ensemble."
           runbook: ringkeeper help RingkeeperMemberBehind
 
+      - alert: RingkeeperConnectionStorm
+        expr: increase(tls_handshake_exceeded[5m]) + increase(connection_rejected[5m]) > 100 and on (job, namespace, instance) ringkeeper_info
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses clients, because too many connect."
+          runbook: ringkeeper help RingkeeperConnectionStorm
+
       - alert: RingkeeperFrequentElections
         expr: quantile by (job, namespace) (0.5, increase(election_time_count[1h]) and on (job, namespace, instance) ringkeeper_info) > 4.5
         labels:

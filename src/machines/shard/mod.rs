@@ -273,6 +273,18 @@ impl Shard {
         drawn.len()
     }
 
+    /// Whether any client could get a session.
+    #[doc(hidden)]
+    pub fn serves(&self) -> bool {
+        self.gate.service != Service::Nobody
+    }
+
+    /// Counts an event of the driver's.
+    #[doc(hidden)]
+    pub fn count(&mut self, counter: Counter) {
+        self.counters.metrics.count(counter);
+    }
+
     /// Whether clients' writes are refused from now on, because the audit log cannot be written.
     pub fn refuse_writes(&mut self, refuses: bool) {
         self.refuses_writes = refuses;

@@ -102,6 +102,8 @@ pub struct Arrival {
     pub stream: TcpStream,
     pub peer: SocketAddr,
     pub tls_mode: TlsMode,
+    /// The server is full: this connection may only ask a four-letter word.
+    pub is_spare: bool,
 }
 
 /// How a new connection reaches its shard.
@@ -122,6 +124,8 @@ pub struct Acceptor {
     capacity: usize,
     /// Connections may wait to be accepted.
     pending: bool,
+    /// When the last turn began, if it has left connections waiting.
+    behind_since: Option<Instant>,
     last_warning: Option<Instant>,
     left_out: u64,
 }
@@ -130,6 +134,13 @@ pub struct Acceptor {
 /// in the turns that follow. So while a thousand clients connect at once, a turn takes only half a millisecond longer,
 /// and other clients are served in between.
 const ACCEPTS_PER_TURN: usize = 8;
+/// After a long turn, one is accepted for each of these. The kernel's queue is oldest first, and hides who has left.
+const ACCEPT_MICROS: u64 = 150;
+const ACCEPTS_PER_TURN_MAX: usize = 256;
+
+/// The last descriptors are for probes and operators. Remote TLS clients hold theirs longest, and get only half.
+const SPARE_DESCRIPTORS: usize = 32;
+const RAISE_LIMIT: &str = "raise the limit of open files (ulimit -n, LimitNOFILE=)";
 
 /// The pause when there are no more file descriptors, in milliseconds (RT-85).
 const EXHAUSTED_PAUSE_MS: u64 = 10;
@@ -184,6 +195,7 @@ impl Acceptor {
             capacity: descriptors.saturating_sub(limits::DESCRIPTORS_KEPT).max(1) as usize,
             retry,
             pending: true,
+            behind_since: None,
             last_warning: None,
             left_out: 0,
         })
@@ -232,19 +244,18 @@ impl Acceptor {
         if !std::mem::take(&mut self.pending) {
             return false;
         }
-        let mut accepted = 0;
+        let due = self.behind_since.take().map_or(0, |since| now.mono.micros_since(since) / ACCEPT_MICROS);
+        let (mut has_accepted, most) = (false, (due as usize).clamp(ACCEPTS_PER_TURN, ACCEPTS_PER_TURN_MAX));
+        // Each port has its own share, so that a storm at one leaves the other open.
         for index in 0..self.listeners.len() {
-            while accepted < ACCEPTS_PER_TURN {
-                if self.loads.iter().map(|load| load.load(Relaxed)).sum::<usize>() >= self.capacity {
-                    self.on_accept_error(&Errno::MFILE.into(), now);
-                    break;
-                }
+            let mut accepted = 0;
+            while accepted < most {
                 match self.listeners[index].0.accept() {
                     Ok((stream, mut peer)) => {
                         peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
                         let tls_mode = self.listeners[index].1;
-                        self.assign(Arrival { stream, peer, tls_mode }, now, local);
+                        self.assign(Arrival { stream, peer, tls_mode, is_spare: false }, now, local);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
@@ -253,9 +264,12 @@ impl Acceptor {
                     }
                 }
             }
+            has_accepted |= accepted > 0;
+            if accepted == most {
+                (self.pending, self.behind_since) = (true, Some(now.mono));
+            }
         }
-        self.pending |= accepted == ACCEPTS_PER_TURN;
-        accepted > 0
+        has_accepted
     }
 
     /// Sends the other executors their new connections. Returns how many.
@@ -263,8 +277,19 @@ impl Acceptor {
         self.routes.iter_mut().map(|route| if let Route::Remote(outbox) = route { outbox.send() } else { 0 }).sum()
     }
 
-    fn assign(&mut self, arrival: Arrival, now: Now, local: &mut Vec<Arrival>) {
+    fn assign(&mut self, mut arrival: Arrival, now: Now, local: &mut Vec<Arrival>) {
         let peer = arrival.peer;
+        let free = self.capacity.saturating_sub(self.loads.iter().map(|load| load.load(Relaxed)).sum());
+        let spare = SPARE_DESCRIPTORS.min(self.capacity / 8);
+        arrival.is_spare = free <= spare;
+        if arrival.is_spare {
+            self.warn_throttled(now, "RK4002", || {
+                format!("new sessions are refused for lack of descriptors; {RAISE_LIMIT}")
+            });
+            if free == 0 || free <= spare / 2 && arrival.tls_mode != TlsMode::Plain && !peer.ip().is_loopback() {
+                return sockets::abort(&arrival.stream);
+            }
+        }
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             sockets::abort(&arrival.stream);
             return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
@@ -289,9 +314,7 @@ impl Acceptor {
         let exhausted = [Errno::MFILE, Errno::NFILE, Errno::NOBUFS, Errno::NOMEM];
         if exhausted.iter().any(|errno| error.raw_os_error() == Some(errno.raw_os_error())) {
             self.pause();
-            self.warn_throttled(now, "RK4002", || {
-                format!("cannot accept connections: {error}; raise the limit of open files (ulimit -n, LimitNOFILE=)")
-            });
+            self.warn_throttled(now, "RK4002", || format!("cannot accept connections: {error}; {RAISE_LIMIT}"));
         } else {
             // The connection failed before it was accepted (ECONNABORTED and similar). The next one may be good.
             self.pending = true;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `accept.rs` | binds the ports, enforces the connection limits, chooses each connection's shard |
 //! | `sockets.rs` | reads, sends and closes for one shard; below it `tls.rs`, and `held.rs`, which joins sends |
+//! | `waiting_room.rs` | which TLS handshake or Kerberos login begins next |
 //! | `keyring.rs` | keys and certificates, reloaded when their files change |
 //!
 //! The ports for members and for HTTP are also bound by `accept::listen`, and also use a `Keyring`.
@@ -13,3 +14,4 @@
 pub mod accept;
 pub mod keyring;
 pub mod sockets;
+pub mod waiting_room;

@@ -9,6 +9,7 @@
 //! later ones. `lent.rs` sends long replies without a copy. `backlog.rs` follows replies in the kernel.
 
 mod backlog;
+mod handshakes;
 mod held;
 mod lent;
 mod tls;
@@ -24,13 +25,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use backlog::Backlog;
+pub use handshakes::HandshakeRules;
+use handshakes::Handshakes;
 use held::Held;
 use ringkeeper_machines::shard::{Close, Effects, SecureNews};
+use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::socket::unsent_bytes;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
-use tls::{Handshakes, StreamState, TlsState};
+use tls::{StreamState, TlsState};
 
 use super::accept::{Admission, Arrival, TlsMode};
 use crate::clients::keyring::Keyring;
@@ -63,6 +67,8 @@ pub struct ClientSockets {
     /// Filled only while `flush` sends; kept for its capacity.
     outgoing: Vec<Outgoing>,
     handshakes: Handshakes,
+    /// Connections on spare descriptors, and when each must have asked its word.
+    probes: VecDeque<(ConnId, Instant)>,
 }
 
 struct Conn {
@@ -90,9 +96,32 @@ struct Conn {
     held: bool,
     /// Its output is in `ClientSockets::outgoing`.
     in_flight: bool,
+    /// The server is full, and the client has not shown yet that it only asks a four-letter word.
+    is_spare: bool,
 }
 
 impl Conn {
+    /// Gives the shard a client's plain bytes.
+    #[inline]
+    fn deliver(
+        &mut self,
+        id: ConnId,
+        bytes: &[u8],
+        machine: &mut impl ShardMachine,
+        now: Now,
+        out: &mut Effects,
+    ) -> StreamState {
+        if self.is_spare {
+            if !bytes[0].is_ascii_alphabetic() {
+                machine.count(Counter::ConnectionRejected);
+                return StreamState::Ended;
+            }
+            self.is_spare = bytes.len() < 4;
+        }
+        machine.on_bytes(id, bytes, now, out);
+        StreamState::Open
+    }
+
     /// Leaves the output to a later turn.
     fn postpone(&mut self, id: ConnId, unsent: &mut Vec<ConnId>) {
         if !std::mem::replace(&mut self.unsent, true) {
@@ -129,6 +158,9 @@ struct Closing {
 /// at once, the others do not wait for all of them.
 const CLOSES_PER_TURN: usize = 16;
 
+/// How long a silent connection may hold a spare descriptor.
+const SPARE_MS: u64 = 1_000;
+
 /// So many connections that have only watch events are served in one turn.
 const EVENT_SENDS_PER_TURN: usize = 128;
 
@@ -163,6 +195,7 @@ impl ClientSockets {
             spare: Effects::default(),
             outgoing: Vec::new(),
             handshakes: Handshakes::new(keyring),
+            probes: VecDeque::new(),
         })
     }
 
@@ -180,14 +213,14 @@ impl ClientSockets {
         now: Now,
         out: &mut Effects,
     ) {
-        let Arrival { stream, peer, tls_mode } = arrival;
+        let Arrival { stream, peer, tls_mode, is_spare } = arrival;
         let id = machine.on_accept(peer, now, out);
         let slot = id.slot as usize;
         if self.conns.len() <= slot {
             self.conns.resize_with(slot + 1, || None);
         }
         let registered = engine.add_client(&stream, token(id));
-        let conn = Conn {
+        let mut conn = Conn {
             stream,
             generation: id.generation,
             peer: peer.ip(),
@@ -202,7 +235,11 @@ impl ClientSockets {
             unsent: false,
             held: false,
             in_flight: false,
+            is_spare,
         };
+        self.probes.extend(is_spare.then(|| (id, now.mono.plus_ms(SPARE_MS))));
+        let is_refused =
+            tls_mode == TlsMode::Tls && conn.secure.as_mut().is_some_and(|it| !self.handshakes.admit(it, machine));
         assert!(self.conns[slot].replace(conn).is_none(), "slot {slot} still has a socket");
         if tls_mode == TlsMode::Tls {
             machine.on_secure(id, SecureNews::Arrived, now, out);
@@ -211,6 +248,8 @@ impl ClientSockets {
         }
         if let Err(error) = registered {
             tracing::warn!(code = "RK4002", %peer, %error, "cannot watch a new connection; closing it");
+            self.hang_up(id, engine, machine, out);
+        } else if is_refused {
             self.hang_up(id, engine, machine, out);
         }
     }
@@ -254,6 +293,10 @@ impl ClientSockets {
         for &id in &turn {
             let Some(conn) = get(&mut self.conns, id) else { continue };
             conn.queued = false;
+            if conn.has_given_up() {
+                self.hang_up(id, engine, machine, out);
+                continue;
+            }
             if conn.ended && !machine.wants_input(id) {
                 // The shard would not read as far as the end. Without a quorum, it must not resubmit the client's writes.
                 if conn.broken || machine.waits_for_quorum(id, now) {
@@ -271,12 +314,12 @@ impl ClientSockets {
                     // The end of the stream may be there already, and is not reported again.
                     conn.readable = more || conn.ended;
                     take_mail(machine, out);
-                    if conn.secure.is_some() {
-                        if self.take_records(id, bytes, machine, now, out) == StreamState::Ended {
-                            self.hang_up(id, engine, machine, out);
-                        }
-                    } else {
-                        machine.on_bytes(id, bytes, now, out);
+                    let state = match conn.secure {
+                        Some(_) => self.take_records(id, bytes, machine, now, out),
+                        None => conn.deliver(id, bytes, machine, now, out),
+                    };
+                    if state == StreamState::Ended {
+                        self.hang_up(id, engine, machine, out);
                     }
                     if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
                         self.enqueue(id);
@@ -513,6 +556,28 @@ impl ClientSockets {
         let conn = self.lingering.remove(&token)?;
         self.lingering_bytes -= conn.output.len();
         Some(conn)
+    }
+
+    /// Refuses the connections that have waited too long for a handshake, or on a spare descriptor.
+    pub fn refuse_overdue(
+        &mut self,
+        engine: &mut Engine,
+        machine: &mut impl ShardMachine,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        self.handshakes.on_tick(now.mono);
+        while let Some((id, _)) = self.probes.pop_front_if(|(_, until)| *until <= now.mono) {
+            if self.get(id).is_some_and(|conn| conn.is_spare) {
+                self.refuse(id, engine, machine, out);
+            }
+        }
+    }
+
+    /// A reset leaves nothing behind in the kernel.
+    fn refuse(&mut self, id: ConnId, engine: &mut Engine, machine: &mut impl ShardMachine, out: &mut Effects) {
+        self.get(id).inspect(|conn| abort(&conn.stream));
+        self.hang_up(id, engine, machine, out);
     }
 
     /// Resets closed connections whose clients have not read their last replies in time.

@@ -402,6 +402,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             self.shard_tick_due = false;
             self.engine.on_tick();
             shard.sockets.on_tick(now);
+            shard.sockets.refuse_overdue(&mut self.engine, &mut shard.machine, now, &mut self.shard_out);
             shard.sockets.check_backlogs(&mut shard.machine, now, &mut self.shard_out);
             shard.acceptor.iter_mut().for_each(|acceptor| acceptor.take_rebound(&self.engine.poller, ACCEPT));
             shard.machine.on_tick(now, &mut self.shard_out);

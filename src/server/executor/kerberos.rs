@@ -9,10 +9,12 @@ use std::io;
 use std::sync::{Arc, mpsc};
 
 use ringkeeper_auth::sasl::{Keytab, Ticket, TicketNews, TicketOrder};
+use ringkeeper_sys::clock;
 use ringkeeper_sys::gssapi::{Accepted, Acceptor, Context, KerberosCall, PLAIN};
 
 use super::helper::{Helper, News};
 use super::wake::Wake;
+use crate::clients::waiting_room::WaitingRoom;
 
 /// The thread for one side of logins. `Key` names a connection.
 pub type Logins<Key> = Helper<(Key, TicketOrder), (Key, TicketNews)>;
@@ -29,19 +31,28 @@ pub fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) 
 
 fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)>, news: &News<(Key, TicketNews)>) {
     let mut logins: BTreeMap<Key, Login> = BTreeMap::new();
-    let mut waiting: VecDeque<(Key, TicketOrder)> = VecDeque::new();
+    let mut waiting: BTreeMap<Key, VecDeque<TicketOrder>> = BTreeMap::new();
+    // Begun logins go first. Overdue ones go last, and are not refused: a client would take that for a wrong ticket.
+    let (mut begun, mut room, mut late) = (VecDeque::new(), WaitingRoom::new(), VecDeque::new());
     loop {
         let Ok(first) = waiting.is_empty().then(|| orders.recv()).transpose() else { return };
         // Orders of connections that have ended are dropped. So the queue is no longer than the list of connections.
         for (key, order) in first.into_iter().chain(orders.try_iter()) {
             if order == TicketOrder::Forget {
                 logins.remove(&key);
-                waiting.retain(|(other, _)| *other != key);
+                waiting.remove(&key);
             } else {
-                waiting.push_back((key, order));
+                waiting.entry(key).or_default().push_back(order);
+                if logins.contains_key(&key) { begun.push_back(key) } else { room.enter((), key, clock::mono()) }
             }
         }
-        if let Some((key, order)) = waiting.pop_front() {
+        late.extend(room.overdue(clock::mono()));
+        late.drain(..late.iter().take_while(|key| !waiting.contains_key(key)).count());
+        if let Some(key) = begun.pop_front().or_else(|| room.next(clock::mono())).or_else(|| late.pop_back())
+            && let Some(mut queue) = waiting.remove(&key)
+            && let Some(order) = queue.pop_front()
+        {
+            waiting.extend((!queue.is_empty()).then_some((key, queue)));
             let ticket = step(side, logins.remove(&key), order).map(|(ticket, next)| {
                 logins.extend(next.map(|login| (key, login)));
                 ticket

@@ -12,6 +12,7 @@ use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, ReloadOrder, Rel
 use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId, Succession};
+use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_state::writers::Unsaved;
 use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
@@ -37,6 +38,12 @@ pub trait ShardMachine: Send + 'static {
     fn waits_for_quorum(&self, _conn: ConnId, _now: Now) -> bool {
         false
     }
+    #[doc(hidden)]
+    fn serves(&self) -> bool {
+        true
+    }
+    #[doc(hidden)]
+    fn count(&mut self, _counter: Counter) {}
     #[doc(hidden)]
     fn has_only_events(&self, _conn: ConnId) -> bool {
         false
@@ -163,6 +170,12 @@ pub trait ReplicaMachine: Send + 'static {
 }
 
 impl ShardMachine for shard::Shard {
+    fn serves(&self) -> bool {
+        self.serves()
+    }
+    fn count(&mut self, counter: Counter) {
+        self.count(counter);
+    }
     fn on_accept(&mut self, peer: SocketAddr, now: Now, out: &mut shard::Effects) -> ConnId {
         self.on_accept(peer, now, out)
     }

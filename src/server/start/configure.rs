@@ -33,6 +33,7 @@ use super::serve::{Booted, Extras, ServeError, Setup, serve_with};
 use super::{history, http};
 use crate::clients::accept::{TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
+use crate::clients::sockets::HandshakeRules;
 use crate::disk::audit_log::AuditLog;
 use crate::disk::direct_read::StartReader;
 use crate::disk::files::DataDirs;
@@ -98,6 +99,7 @@ fn boot_and_serve(
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let board = setup.host.clone();
     let extras = Extras {
+        handshake_rules: HandshakeRules::new(config),
         stop_delay_ms: config.stop_delay_ms(),
         packs_journal: config.journal.pack_journal,
         history_settings: Some(effective.clone()),

@@ -34,7 +34,7 @@ pub fn ensemble_settings(config: &Config) -> Option<EnsembleSettings> {
             own: member(&ensemble.own),
             offered: ensemble.next.clone().map(Arc::new),
         }),
-        drain_per_second: u64::from(quorum.drain_per_second),
+        drain_per_second: config.drain_per_second(),
         tick_ms,
         timeouts: Timeouts {
             init_ticks: ticks(quorum.init_limit_ticks),

@@ -23,7 +23,7 @@ use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
 use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, listen};
 use crate::clients::keyring::Keyring;
-use crate::clients::sockets::ClientSockets;
+use crate::clients::sockets::{ClientSockets, HandshakeRules};
 use crate::disk::audit_log::AuditLog;
 use crate::disk::bulk::Bulk;
 use crate::disk::effects::{DiskPort, DiskSettings};
@@ -228,6 +228,7 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
 /// What a server with a configuration has beyond its [`Setup`].
 #[derive(Default)]
 pub(super) struct Extras {
+    pub handshake_rules: HandshakeRules,
     pub stop_delay_ms: i64,
     pub packs_journal: bool,
     pub history_settings: Option<ringkeeper_console::Effective>,
@@ -286,6 +287,8 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     };
     let mut plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
     plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log = writer_log.clone());
+    let shards = plan.assignments.iter_mut().flat_map(|it| &mut it.shard);
+    shards.for_each(|it| it.sockets.set_handshake_rules(extras.handshake_rules.clone()));
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
     let replica = plan

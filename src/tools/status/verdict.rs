@@ -89,6 +89,7 @@ pub fn judge(observed: &Observed) -> Verdict {
         of_certificates(observed, &mut found);
         of_elections(observed, &mut found);
         of_sessions(observed, &mut found);
+        of_balance(observed, &mut found);
         of_limits(observed, &mut found);
         of_health(observed, &mut found);
         of_backups(observed, &mut found);
@@ -364,6 +365,27 @@ fn of_sessions(observed: &Observed, found: &mut Findings) {
         match refusal {
             Error::Unreachable(why) => found.add(Level::Problem, None, why, "Read that server's log."),
             other => found.add(Level::Note, None, format!("no session could be used: {other}"), "Check the login."),
+        }
+    }
+}
+
+/// Clients stay where they have moved. If their member fails, all of them move at once.
+fn of_balance(observed: &Observed, found: &mut Findings) {
+    const EXCESS_MIN: u64 = 200;
+    let voters = observed.servers.iter().filter(|it| matches!(it.state(), "leader" | "follower"));
+    let counts = Vec::from_iter(voters.filter_map(|it| Some((it, it.srvr.field("Connections")?.parse::<u64>().ok()?))));
+    let all: u64 = counts.iter().map(|(_, count)| count).sum();
+    for &(server, count) in &counts {
+        let even = all / counts.len() as u64;
+        // Two thirds more than its share: one restart among three leaves only half more.
+        if count > even + EXCESS_MIN.max(even * 2 / 3) {
+            let (percentage, port) =
+                (100 * (count - even) / count, server.admin.as_ref().map_or(8080, |it| it.address.at.port));
+            let next = format!(
+                "On its host, move {percentage} % of them; their sessions survive: `curl -H 'Authorization: ip' -d \
+                 '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. With logins or TLS: `ringkeeper help storms`"
+            );
+            found.add(Level::Warning, Some(server), format!("holds {count} of {all} connections: an imbalance"), next);
         }
     }
 }

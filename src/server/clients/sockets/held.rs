@@ -139,7 +139,7 @@ mod tests {
                 let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
                 let (stream, peer) = listener.accept().unwrap();
                 stream.set_nodelay(true).unwrap();
-                let arrival = Arrival { stream, peer, tls_mode: TlsMode::Plain };
+                let arrival = Arrival { stream, peer, tls_mode: TlsMode::Plain, is_spare: false };
                 rig.sockets.open(arrival, &mut rig.engine, &mut rig.shard, now, &mut rig.out);
                 rig.clients.push((ConnId { slot, generation: 1 }, client));
             }

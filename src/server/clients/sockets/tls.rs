@@ -1,14 +1,11 @@
 //! Clients that speak TLS: their records between the socket and the shard.
 //!
 //! A shard's output stays in its buffer, where it is counted, until the records that carry it are sent. A handshake
-//! costs as much as thousands of reads, so handshakes wait in a queue, from which each turn takes as many as it has
-//! time for. A client that never ends its handshake has no session, and is closed like any other connection without
-//! one.
+//! costs as much as thousands of reads, so it waits for its turn (`handshakes.rs`). A client that never ends its
+//! handshake has no session, and is closed like any other connection without one.
 
-use std::collections::VecDeque;
 use std::os::fd::RawFd;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use ringkeeper_auth::tls::{HANDSHAKE, Session, Took};
 use ringkeeper_machines::shard::{Effects, SecureNews};
@@ -17,8 +14,7 @@ use ringkeeper_wire::codec::frame::FrameEnds;
 
 use super::{ClientSockets, get};
 use crate::clients::accept::TlsMode;
-use crate::clients::keyring::Keyring;
-use crate::executor::engine::{Engine, Outgoing, Sent};
+use crate::executor::engine::{Outgoing, Sent};
 use crate::executor::machines::ShardMachine;
 
 /// The records of one client.
@@ -28,8 +24,12 @@ pub struct TlsState {
     session: Option<Box<Session>>,
     /// Handshake bytes that no turn has had time for yet.
     unread: Vec<u8>,
-    /// The client is in `Handshakes::queue`.
+    /// The client is in one of the queues of `Handshakes`.
     is_waiting: bool,
+    /// The server has answered the client's hello.
+    is_begun: bool,
+    /// Held while the handshake counts for the operator's limit.
+    pub permit: Option<Arc<()>>,
     /// Records to be sent, and how many bytes of them are.
     records: Vec<u8>,
     sent: usize,
@@ -48,29 +48,11 @@ pub struct TlsState {
     weight: usize,
 }
 
-/// Handshakes that wait for their turn.
-pub struct Handshakes {
-    keyring: Option<Arc<Keyring>>,
-    queue: VecDeque<ConnId>,
-    /// The buffer for decrypted bytes; kept for its capacity.
-    plain: Vec<u8>,
-}
-
 /// Whether a client is still there.
 #[derive(PartialEq, Eq)]
 pub enum StreamState {
     Open,
     Ended,
-}
-
-impl Handshakes {
-    pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
-        Handshakes { keyring, queue: VecDeque::new(), plain: Vec::new() }
-    }
-
-    pub fn has_any(&self) -> bool {
-        !self.queue.is_empty()
-    }
 }
 
 /// The capacity that a buffer keeps for the next reply.
@@ -87,6 +69,8 @@ impl TlsState {
                 session: None,
                 unread: Vec::new(),
                 is_waiting: false,
+                is_begun: false,
+                permit: None,
                 records: Vec::new(),
                 sent: 0,
                 carried: 0,
@@ -136,6 +120,11 @@ impl TlsState {
     /// Whether the client is queued for a handshake. Its socket is not read meanwhile.
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
+    }
+
+    /// Whether the client waits, and nothing has been spent on it.
+    pub fn awaits_hello(&self) -> bool {
+        self.is_waiting && !self.is_begun
     }
 
     pub fn has_ended(&self) -> bool {
@@ -191,13 +180,15 @@ impl ClientSockets {
             if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
                 machine.allow_lending(id);
-                machine.on_bytes(id, bytes, now, out);
-                return StreamState::Open;
+                return conn.deliver(id, bytes, machine, now, out);
             }
             if bytes[0] != HANDSHAKE {
                 let reason = "it does not speak TLS, which the port secureClientPort is for";
                 machine.on_secure(id, SecureNews::Failed(reason), now, out);
                 return StreamState::Open;
+            }
+            if secure.permit.is_none() && !self.handshakes.admit(secure, machine) {
+                return StreamState::Ended;
             }
             machine.on_secure(id, SecureNews::Greeted, now, out);
         }
@@ -207,7 +198,7 @@ impl ClientSockets {
             return StreamState::Open;
         }
         if !std::mem::replace(&mut secure.is_waiting, true) {
-            self.handshakes.queue.push_back(id);
+            self.handshakes.enter(id, conn.peer, secure.is_begun, now.mono);
         }
         if let Some(change) = secure.take_memory_change() {
             machine.on_secure(id, SecureNews::Weighs(change), now, out);
@@ -215,40 +206,30 @@ impl ClientSockets {
         StreamState::Open
     }
 
-    /// Goes on with handshakes, as long as it may take of a turn.
-    pub fn run_handshakes(
+    /// Works on the handshake bytes of a client that has waited for its turn.
+    pub(super) fn shake_hands(
         &mut self,
+        id: ConnId,
         machine: &mut impl ShardMachine,
-        engine: &mut Engine,
         now: Now,
         out: &mut Effects,
-    ) {
-        if !self.handshakes.has_any() {
-            return;
-        }
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_micros(limits::TURN_HANDSHAKE_MICROS)
-            && let Some(id) = self.handshakes.queue.pop_front()
-        {
-            let Some(secure) = get(&mut self.conns, id).and_then(|conn| conn.secure.as_mut()) else { continue };
-            secure.is_waiting = false;
-            let unread = std::mem::take(&mut secure.unread);
-            if secure.session.is_none() {
-                let keyring = self.handshakes.keyring.as_ref().expect("a port for TLS has its keys");
-                match Session::new(&keyring.context()) {
-                    Ok(session) => secure.session = Some(Box::new(session)),
-                    Err(why) => {
-                        machine.on_secure(id, SecureNews::Failed(&why), now, out);
-                        continue;
-                    }
+    ) -> StreamState {
+        let Some(secure) = get(&mut self.conns, id).and_then(|conn| conn.secure.as_mut()) else {
+            return StreamState::Open;
+        };
+        secure.is_waiting = false;
+        let unread = std::mem::take(&mut secure.unread);
+        if secure.session.is_none() {
+            let keyring = self.handshakes.keyring.as_ref().expect("a port for TLS has its keys");
+            match Session::new(&keyring.context()) {
+                Ok(session) => secure.session = Some(Box::new(session)),
+                Err(why) => {
+                    machine.on_secure(id, SecureNews::Failed(&why), now, out);
+                    return StreamState::Open;
                 }
             }
-            if self.decrypt(id, &unread, machine, now, out) == StreamState::Ended {
-                self.hang_up(id, engine, machine, out);
-            } else if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
-                self.enqueue(id);
-            }
         }
+        self.decrypt(id, &unread, machine, now, out)
     }
 
     /// Decrypts a client's records, and gives the plaintext to the shard.
@@ -271,8 +252,10 @@ impl ClientSockets {
             (secure.has_ended, conn.readable) = (true, true);
         }
         if session.has_records() {
+            secure.is_begun = true;
             out.dirty.push(id);
         }
+        secure.permit.take_if(|_| session.is_open());
         let opened = (session.is_open() && !was_open).then(|| session.other(conn.peer, &[], now.wall));
         secure.unfinished = if plain.is_empty() && opened.is_none() { secure.unfinished + records.len() } else { 0 };
         let change = secure.take_memory_change();
@@ -280,6 +263,8 @@ impl ClientSockets {
             (Err(why), _) | (_, Some(Err(why))) => Some(format!("TLS: {why}")),
             _ => None,
         };
+        // Requests that came before close_notify are served first.
+        let mut state = if took == Ok(Took::End) && plain.is_empty() { StreamState::Ended } else { StreamState::Open };
         if let Some(why) = failed {
             machine.on_secure(id, SecureNews::Failed(&why), now, out);
         } else {
@@ -290,12 +275,10 @@ impl ClientSockets {
                 machine.on_secure(id, SecureNews::Weighs(change), now, out);
             }
             if !plain.is_empty() {
-                machine.on_bytes(id, &plain, now, out);
+                state = conn.deliver(id, &plain, machine, now, out);
             }
         }
-        // Requests that came before close_notify are served first.
-        let is_over = took == Ok(Took::End) && plain.is_empty();
         self.handshakes.plain = plain;
-        if is_over { StreamState::Ended } else { StreamState::Open }
+        state
     }
 }

@@ -120,3 +120,18 @@ fn only_a_bad_finding_of_a_console_degrades_and_its_text_stays_text() {
         assert!(screen::text(&observed, &verdict, false).contains(r"server 2: Disk: \u{1b}[2J\nGOOD"));
     }
 }
+
+#[test]
+fn an_imbalance_is_named_with_the_share_to_move() {
+    let advice = |counts: [u32; 3]| {
+        let mut observed = ensemble("leader follower follower");
+        observed
+            .servers
+            .iter_mut()
+            .zip(counts)
+            .for_each(|(it, count)| it.srvr.text += &format!("Connections: {count}\n"));
+        judge(&observed).findings.into_iter().find(|it| it.what.contains("imbalance")).map(|it| it.next)
+    };
+    assert!(advice([14_898, 3_102, 0]).unwrap().contains(r#"{"percentage":59}"#));
+    assert_eq!([[9_000, 9_000, 0], [50, 0, 0]].map(advice), [None, None]);
+}

@@ -1,0 +1,153 @@
+//! Which TLS handshakes a turn works on, and which it refuses.
+
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use ringkeeper_config::Config;
+use ringkeeper_machines::shard::Effects;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{ConnId, Instant, Now, Throttle, limits};
+
+use super::tls::{StreamState, TlsState};
+use super::{ClientSockets, Conn, get};
+use crate::clients::keyring::Keyring;
+use crate::clients::waiting_room::WaitingRoom;
+use crate::executor::engine::Engine;
+use crate::executor::machines::ShardMachine;
+
+/// Handshakes get half as much time as the rest of the turn, so that a busy server still lets a fleet in; but no more
+/// than this.
+const TURN_MICROS_MAX: u64 = 10_000;
+/// Clients that dribble their handshakes hold up new ones for no longer.
+const BEGUN_FIRST_MS: u64 = 20;
+const REFUSALS_PER_TURN: usize = 128;
+
+/// Apache's two settings, for all shards together.
+#[derive(Clone, Default)]
+pub struct HandshakeRules {
+    /// `netty.server.outstandingHandshake.limit`.
+    limit: Option<usize>,
+    /// `netty.server.earlyDropSecureConnectionHandshakes`.
+    drops_early: bool,
+    /// Each unfinished handshake has a clone of the inner one.
+    permits: Arc<Permits>,
+}
+
+impl HandshakeRules {
+    pub fn new(config: &Config) -> HandshakeRules {
+        HandshakeRules {
+            limit: config.handshake_limit(),
+            drops_early: config.drops_handshakes_early(),
+            permits: Arc::default(),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Permits(Arc<()>);
+
+pub struct Handshakes {
+    pub keyring: Option<Arc<Keyring>>,
+    pub rules: HandshakeRules,
+    /// Their signature is paid for, so they go first.
+    begun: VecDeque<ConnId>,
+    room: WaitingRoom<IpAddr, ConnId>,
+    overdue: Vec<ConnId>,
+    last_begun: Instant,
+    /// When the last turn has left handshakes waiting.
+    paused: Option<Instant>,
+    warnings: Throttle,
+    /// The buffer for decrypted bytes; kept for its capacity.
+    pub plain: Vec<u8>,
+}
+
+impl Handshakes {
+    pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
+        let (rules, begun, overdue, last_begun, plain) = Default::default();
+        let (room, warnings) = (WaitingRoom::new(), Throttle::new(1, 10_000));
+        Handshakes { keyring, rules, begun, room, overdue, last_begun, paused: None, warnings, plain }
+    }
+
+    pub fn has_any(&self) -> bool {
+        !(self.begun.is_empty() && self.room.is_empty() && self.overdue.is_empty())
+    }
+
+    /// Whether the operator's settings allow one more handshake.
+    pub fn admit(&self, secure: &mut TlsState, machine: &mut impl ShardMachine) -> bool {
+        let permit = secure.permit.insert(self.rules.permits.0.clone());
+        let refusal = match self.rules.limit {
+            _ if self.rules.drops_early && !machine.serves() => Counter::CnxnClosedWithoutZkServerRunning,
+            Some(limit) if Arc::strong_count(permit) - 1 > limit => Counter::TlsHandshakeExceeded,
+            _ => return true,
+        };
+        machine.count(refusal);
+        false
+    }
+
+    pub fn enter(&mut self, id: ConnId, peer: IpAddr, is_begun: bool, now: Instant) {
+        if is_begun { self.begun.push_back(id) } else { self.room.enter(peer, id, now) }
+    }
+
+    pub fn on_tick(&mut self, now: Instant) {
+        self.overdue.extend(self.room.overdue(now));
+        if !self.overdue.is_empty() && self.warnings.allow(now).is_some() {
+            tracing::warn!(
+                code = "RK4025",
+                "TLS handshakes arrive faster than this core can sign: the oldest are refused"
+            );
+        }
+    }
+
+    fn next(&mut self, now: Instant) -> Option<ConnId> {
+        if self.begun.is_empty() || now.millis_since(self.last_begun) > BEGUN_FIRST_MS {
+            self.last_begun = now;
+            return self.room.next(now).or_else(|| self.begun.pop_front());
+        }
+        self.begun.pop_front()
+    }
+}
+
+impl Conn {
+    /// Whether the client has gone, or closed its side, before it could finish a handshake.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.ended && self.secure.as_ref().is_some_and(|secure| secure.awaits_hello())
+    }
+}
+
+impl ClientSockets {
+    pub fn set_handshake_rules(&mut self, rules: HandshakeRules) {
+        self.handshakes.rules = rules;
+    }
+
+    /// Goes on with handshakes, as long as it may take of a turn.
+    pub fn run_handshakes(
+        &mut self,
+        machine: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if !self.handshakes.has_any() {
+            return;
+        }
+        for id in self.handshakes.overdue.split_off(self.handshakes.overdue.len().saturating_sub(REFUSALS_PER_TURN)) {
+            machine.count(Counter::TlsHandshakeExceeded);
+            self.refuse(id, engine, machine, out);
+        }
+        let began = clock::mono();
+        let others_us = self.handshakes.paused.map_or(0, |paused| began.micros_since(paused));
+        while clock::mono().micros_since(began) < (others_us / 2).clamp(limits::TURN_HANDSHAKE_MICROS, TURN_MICROS_MAX)
+            && let Some(id) = self.handshakes.next(now.mono)
+        {
+            let has_given_up = get(&mut self.conns, id).is_some_and(|conn| conn.has_given_up());
+            if has_given_up || self.shake_hands(id, machine, now, out) == StreamState::Ended {
+                self.hang_up(id, engine, machine, out);
+            } else if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
+                self.enqueue(id);
+            }
+        }
+        self.handshakes.paused = self.handshakes.has_any().then(clock::mono);
+    }
+}

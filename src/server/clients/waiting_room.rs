@@ -1,0 +1,154 @@
+//! The order in which costly work begins for clients that give up and come again. Pure.
+//!
+//! Oldest first is fair while the wait is short. Once it nears the clients' patience, all work would go to clients that
+//! are about to leave. So under overload the newest goes first, and the old are refused (adaptive LIFO, with CoDel's two
+//! timeouts). Sources take turns, so that one address cannot starve the others.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringkeeper_wire::base::Instant;
+
+/// A room that has not been empty for so long is overloaded.
+const OVERLOAD_MS: u64 = 100;
+/// A burst that can be worked off in this time is not refused.
+const BURST_MS: u64 = 2_000;
+/// The longest wait after that.
+const WAIT_MS_MAX: u64 = 500;
+
+pub struct WaitingRoom<Source, Client> {
+    /// Oldest first. A source stays for a while after its last client, or it would always count as new.
+    queues: BTreeMap<Source, Queue<Client>>,
+    /// Each source in `queues`, the next one first.
+    turns: VecDeque<Source>,
+    count: usize,
+    /// When the room was last empty.
+    since: Instant,
+}
+
+struct Queue<Client> {
+    clients: VecDeque<(Instant, Client)>,
+    last_arrival: Instant,
+}
+
+impl<Source: Ord + Copy, Client> WaitingRoom<Source, Client> {
+    pub fn new() -> Self {
+        WaitingRoom { queues: BTreeMap::new(), turns: VecDeque::new(), count: 0, since: Instant::default() }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    pub fn enter(&mut self, source: Source, client: Client, now: Instant) {
+        if self.is_empty() {
+            self.since = now;
+        }
+        let queue = self.queues.entry(source).or_insert_with(|| {
+            self.turns.insert(if now.millis_since(self.since) > OVERLOAD_MS { 0 } else { self.turns.len() }, source);
+            Queue { clients: VecDeque::new(), last_arrival: now }
+        });
+        queue.clients.push_back((now, client));
+        queue.last_arrival = now;
+        self.count += 1;
+    }
+
+    /// The client whose work begins now.
+    pub fn next(&mut self, now: Instant) -> Option<Client> {
+        let is_overloaded = now.millis_since(self.since) > OVERLOAD_MS;
+        loop {
+            let source = self.turns.pop_front()?;
+            let clients = &mut self.queues.get_mut(&source).expect("it has a turn").clients;
+            if let Some((_, client)) = if is_overloaded { clients.pop_back() } else { clients.pop_front() } {
+                self.turns.push_back(source);
+                self.count -= 1;
+                return Some(client);
+            }
+            self.queues.remove(&source);
+        }
+    }
+
+    /// Takes out the clients that have waited too long.
+    pub fn overdue(&mut self, now: Instant) -> Vec<Client> {
+        let mut overdue = Vec::new();
+        if now.millis_since(self.since) > BURST_MS {
+            let is_old = |at: Instant| now.millis_since(at) > WAIT_MS_MAX;
+            self.queues.retain(|_, Queue { clients, last_arrival }| {
+                overdue
+                    .extend(clients.drain(..clients.partition_point(|(at, _)| is_old(*at))).map(|(_, client)| client));
+                !is_old(*last_arrival)
+            });
+            self.turns.retain(|source| self.queues.contains_key(source));
+            self.count -= overdue.len();
+        }
+        overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::base::SplitMix64;
+
+    use super::*;
+
+    const WORK_MS: u64 = 4;
+
+    /// A fleet whose work takes ten times its patience. Returns the share of that time which was useful. The server does
+    /// not learn that a client has left.
+    fn useful_share(seed: u64, is_oldest_first: bool) -> f64 {
+        let mut rng = SplitMix64(seed);
+        let (patience_ms, sources) = (800 + rng.below(3_000), 1 << rng.below(15));
+        let (fleet, at) = (10 * patience_ms / WORK_MS, |ms| Instant(0).plus_ms(ms));
+        let mut attempts = std::collections::BTreeSet::from_iter((0..fleet).map(|client| (rng.below(1_000), client)));
+        let (mut room, mut line, mut served) = (WaitingRoom::new(), VecDeque::new(), 0);
+        for now in (0..fleet).map(|step| step * WORK_MS) {
+            while let Some((began, client)) = attempts.first().copied().filter(|(began, _)| *began <= now) {
+                let again = (began + patience_ms + rng.below(1_000), client);
+                attempts.pop_first();
+                attempts.insert(again);
+                if is_oldest_first {
+                    line.push_back((began, again))
+                } else {
+                    room.enter(client % sources, (began, again), at(now))
+                }
+            }
+            for (began, again) in if now % 48 == 0 { room.overdue(at(now)) } else { Vec::new() } {
+                assert!(now - began <= BURST_MS + 100, "seed {seed}: a wait of {} ms", now - began);
+                attempts.remove(&again).then(|| attempts.insert((now + rng.below(1_000), again.1)));
+            }
+            let next = room.next(at(now)).or(line.pop_front());
+            served += u64::from(
+                next.is_some_and(|(began, again)| now + 100 < began + patience_ms && attempts.remove(&again)),
+            );
+        }
+        served as f64 / fleet as f64
+    }
+
+    #[test]
+    fn work_stays_useful_where_one_queue_collapses() {
+        for seed in 0..20 {
+            let (room, line) = (useful_share(seed, false), useful_share(seed, true));
+            assert!(room > 0.8 && line < 0.2, "seed {seed}: {room} and {line}");
+        }
+    }
+
+    #[test]
+    fn a_flood_from_one_source_delays_another_by_one_client() {
+        for burst in [1, 1_000] {
+            let (mut room, late) = (WaitingRoom::new(), Instant(0).plus_ms(1_000));
+            room.enter("other", true, Instant(0));
+            let mut step = || {
+                (0..burst).for_each(|_| room.enter("flood", false, late));
+                room.next(late)
+            };
+            assert_eq!([step(), step()], [Some(false), Some(true)]);
+        }
+    }
+
+    #[test]
+    fn a_short_burst_is_served_in_order_and_whole() {
+        let mut room = WaitingRoom::new();
+        (0..3).for_each(|client| room.enter((), client, Instant(0)));
+        assert_eq!(room.next(Instant(0).plus_ms(OVERLOAD_MS)), Some(0));
+        assert_eq!([0, 1].map(|ms| room.overdue(Instant(0).plus_ms(BURST_MS + ms))), [vec![], vec![1, 2]]);
+    }
+}
