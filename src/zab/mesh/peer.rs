@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
+use ringkeeper_wire::marks::mark;
 
 use super::CROSSING_MS;
 use super::foreign::Foreign;
@@ -45,6 +46,8 @@ pub(super) struct Peer {
     pub has_spoken: bool,
     /// The quickest dial so far: one round trip, and those of TLS.
     dial_ms: Option<u64>,
+    /// More than one dial was timed.
+    is_dial_confirmed: bool,
     pub is_unstamped: bool,
     pub silence: Silence,
     pub foreign: Option<Foreign>,
@@ -63,6 +66,7 @@ impl Peer {
         (self.dialling, self.refused, self.redial_at) = (None, false, None);
         // A longer dial has lost a packet, or has met a paused peer.
         if took_ms < SYN_RETRY_MS {
+            self.is_dial_confirmed = self.dial_ms.is_some();
             self.dial_ms = Some(self.dial_ms.map_or(took_ms, |ms| ms.min(took_ms)));
         }
     }
@@ -76,7 +80,11 @@ impl Peer {
 
     /// What a timer adds for this peer: a dial in each direction.
     pub fn distance_ms(&self) -> u64 {
-        2 * self.dial_ms.unwrap_or(0)
+        /// One slow dial may have met a stall. If the peer is that far, a timer expires and the next dial confirms it.
+        const LONE_DIAL_MS_MAX: u64 = 150;
+        let dial_ms = self.dial_ms.unwrap_or(0);
+        let is_doubted = dial_ms > LONE_DIAL_MS_MAX && !self.is_dial_confirmed && mark("one slow dial is no distance");
+        2 * if is_doubted { LONE_DIAL_MS_MAX } else { dial_ms }
     }
 
     pub fn crossing_ms(&self) -> u64 {

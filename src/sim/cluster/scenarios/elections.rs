@@ -29,6 +29,22 @@ fn a_candidate_sends_and_receives_nothing() {
 }
 
 #[test]
+fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
+    scenario(&Plan { foreign_count: 3, ..calm() }, "one slow dial is no distance", Invariant(40), |s| {
+        s.let_lead(0)?;
+        s.restart(1)?;
+        s.until("member 1 dials", |s| s.network.dials.keys().any(|(caller, _)| *caller == 1))?;
+        s.pause_for(1, 850);
+        s.wait(3_000)?;
+        let epoch = s.epoch();
+        s.restart(0)?;
+        s.wait(100)?;
+        s.inject_lasting_fault(2, LastingFault::Cut(true, true));
+        s.within(2_200, 40, |s| s.until("the others elect a leader", |s| s.epoch() > epoch))
+    });
+}
+
+#[test]
 fn a_leader_stops_receiving_before_up_to_date() {
     let plan = Plan { votes: vec![true; 4], epoch_file_us: 60_000, ..calm() };
     scenario(&plan, "a leader is probed before UPTODATE", Invariant(40), |s| {
