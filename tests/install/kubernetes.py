@@ -123,7 +123,7 @@ def each_procedure_of_the_manual_keeps_the_data():
         if step.text.endswith("values.yaml --wait"):
             voters(3)
             expect("precious" in in_pod("ringkeeper shell cat /kept"), "the data is gone")
-    shell("helm uninstall zk --wait; kubectl delete job first")
+    shell("helm uninstall zk --wait")
     for n in range(3):
         claim = json.loads(shell(f"kubectl get pvc data-zk-zookeeper-{n} -o json"))
         shell(f"kubectl delete pvc data-zk-zookeeper-{n}; kubectl patch pv {claim['spec']['volumeName']} -p 'spec: {{claimRef: null}}'")
@@ -145,7 +145,9 @@ def the_last_release_is_upgraded_and_gets_tls():
         for mode in "accept", "use", "require":
             upgrade(f"{tls},tls.quorum.mode={mode}")
         expect("RK1508" in shell("helm rollback zk 2", fails=True), "a rollback has skipped the modes")
-        expect("tickTime" in upgrade(f"{tls},tickTime=soon", fails=True), "a wrong setting was not named")
+        shell("helm rollback zk --wait")
+        said = upgrade(f"{tls},tickTime=soon", fails=True)
+        expect("tickTime" in said, f"a wrong setting was not named: {said}")
         voters(3)
 
 
@@ -154,7 +156,7 @@ def no_voter_is_left_without_a_pod():
     upgrade("replicaCount=5")
     shell("kubectl scale statefulset/zk-zookeeper --replicas=4")
     until("status to name it", lambda: "has no pod" in in_pod("ringkeeper status || sleep 1"))
-    shell("helm rollback zk 1 --wait")
+    shell("helm rollback zk 1 --wait --force-conflicts")
     voters(1)
     upgrade("replicaCount=5")
     before = secrets()
