@@ -53,7 +53,7 @@ pub fn read_backup(
     field_bytes_max: usize,
     say: &mut dyn FnMut(&str),
 ) -> Result<(Tree, Zxid), ConvertError> {
-    read_backup_within(source, (rules, field_bytes_max, None), say)
+    read_backup_within(source, (rules, field_bytes_max, None), say).map(|(tree, zxid, _)| (tree, zxid))
 }
 
 /// As [`read_backup`]. With limits it stops as soon as the tree exceeds them.
@@ -61,9 +61,9 @@ pub fn read_backup_within(
     source: impl Read,
     rules: Rules,
     say: &mut dyn FnMut(&str),
-) -> Result<(Tree, Zxid), ConvertError> {
+) -> Result<(Tree, Zxid, Provenance), ConvertError> {
     let read = read_from(source, Path::new("the snapshot"), rules, &mut Progress::new(say))?;
-    Ok((read.tree, read.last_zxid.or(read.digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO)))
+    Ok((read.tree, read.last_zxid.or(read.digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO), read.provenance))
 }
 
 /// The rules of the tree, the bytes of the longest field, and the limits of a running server.

@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use ringkeeper_convert::ConvertError;
-use ringkeeper_machines::replica::{Replica, State};
+use ringkeeper_machines::replica::{Replica, State, restored_epoch};
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
 use ringkeeper_state::tree::acl::SUPER;
@@ -198,12 +198,30 @@ async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, 
             ringkeeper_convert::read_backup_within(upload, (rules, RECORD_BYTES_MAX, Some(limits)), &mut |line| {
                 tracing::info!("restore: {line}")
             });
-        (read.map_err(|why| why.to_string()).and_then(|(tree, zxid)| State::of_backup(tree, zxid)), permit)
+        (
+            read.map_err(|why| why.to_string())
+                .and_then(|(tree, zxid, from)| Ok((State::of_backup(tree, zxid)?, from))),
+            permit,
+        )
     })
     .await;
     // Apache says 500 (parity AD-76), which makes callers send the same file again.
-    let state = state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("Nothing was changed: {why}")))?;
+    let (mut state, from) =
+        state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("Nothing was changed: {why}")))?;
     make_room(control, stream::bytes(&state.tree, 0) + state.tree.stored_acl_bytes()).await?;
+    let own =
+        control.machines.replica(|replica, _, _| (replica.ensemble_id(), replica.last_proposed(), replica.leads()));
+    let (identity, last, is_member) = own.await?;
+    // Apache answers with the backup's zxid (parity AD-75).
+    let named = Some(state.zxid).filter(|zxid| *zxid > last);
+    // Only the ensemble that made the backup knows all zxids since.
+    if named.is_some() || identity.is_none_or(|id| Some(id.to_string()) != from.identity) {
+        // An earlier restore may have taken this second's epoch.
+        sleep(Duration::from_secs(1)).await;
+        // A leader begins one epoch to write the backup, and one to serve it.
+        let epoch = restored_epoch(state.zxid, ringkeeper_sys::clock::now().wall).0 - 2 * i64::from(is_member);
+        state.zxid = state.zxid.max(Zxid::begin_of(epoch).next());
+    }
     control
         .machines
         .replica(|replica, _, out| replica.restore(state, out))
@@ -211,7 +229,10 @@ async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, 
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
     // The restore goes on if the caller leaves now.
     permit.has_succeeded = true;
-    outcome(control, "the restored state", Replica::restore_outcome).await.inspect_err(|_| permit.has_succeeded = false)
+    let zxid = outcome(control, "the restored state", Replica::restore_outcome)
+        .await
+        .inspect_err(|_| permit.has_succeeded = false)?;
+    Ok(named.filter(|_| !is_member).unwrap_or(zxid))
 }
 
 /// Returns when a backup of this length fits the disk.

@@ -8,10 +8,8 @@ use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
 
 use super::core::{RecoveryPoints, Restore};
+use super::restored_epoch::EPOCH_MAX;
 use super::{Effects, Replica, State};
-
-/// Zxids never go back, so a backup with a later epoch would leave an ensemble too few of them.
-const EPOCH_MAX: Epoch = Epoch(1 << 30);
 
 /// Identifies the snapshot that [`Replica::snapshot_outcome`] waits for.
 #[derive(Clone, Copy, Debug)]

@@ -23,6 +23,7 @@ mod guard;
 mod member;
 mod peer_io;
 mod recovery;
+mod restored_epoch;
 pub mod room;
 mod settings;
 #[cfg(any(test, feature = "testing"))]
@@ -34,6 +35,7 @@ mod writers;
 pub use self::core::cut::{RewindOrder, Rewound};
 use core::Core;
 pub use core::{RecoveryPoints, StartTimes, TreeLimit};
+pub use restored_epoch::{prepared_zxid, restored_epoch};
 
 pub use backup::{RestoreLimits, SnapshotTicket};
 pub use boot::{Booted, boot, boot_with};

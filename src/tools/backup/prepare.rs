@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::files;
-use ringkeeper_machines::replica::{RestoreLimits, State};
+use ringkeeper_machines::replica::{RestoreLimits, State, prepared_zxid};
 use ringkeeper_server::Label;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::Changes;
@@ -18,9 +18,6 @@ use super::contents::Contents;
 use super::{at, note, say};
 use crate::operate::disk::{Disk, Format};
 use crate::operate::refound::{chown_to_server, lock};
-
-/// Room for the elections of the lost ensemble after the backup: a server refuses a client that has seen a later zxid.
-const EPOCHS_UNSEEN: i64 = 2048;
 
 /// `place`: a zoo.cfg or a data directory.
 pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry_run: bool) -> Result<(), String> {
@@ -62,6 +59,8 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
         return Err(error.to_string());
     }
     chown_to_server(&disk)?;
+    // An earlier restore may have taken this second's epoch.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     say(&format!(
         "Prepared {what}.\nPrepare every voter from the same backup and moment, then start them. They are a new ensemble, with \
          the identity {}, and do not join members of the old one.",
@@ -101,13 +100,13 @@ fn check_fit(contents: &Contents, data_dir: &Path, config: Option<&Config>) -> R
     limits.check_memory(contents.tree.weight(limits.indexes)).and(limits.check_disk(contents.bytes()))
 }
 
-/// Equal backups give equal states, and a later one a higher zxid. The list of members is left to zoo.cfg.
+/// Equal backups give equal states. The list of members is left to zoo.cfg.
 fn first_state(Contents { tree, zxid, .. }: Contents) -> Result<State, String> {
     let mut state = State::of_backup(tree, zxid)?;
     let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid::ZERO, time: WallMs(0) };
     let no_members = Txn::Reconfig { path: path::CONFIG.into(), data: Some(Vec::new().into()), version: -1 };
     // This fails only on a tree from before ZooKeeper 3.5, which names no members.
     let _ = state.tree.apply(&header, &no_members, &mut Changes::new());
-    state.zxid.0 += Zxid::begin_of(EPOCHS_UNSEEN).0;
+    state.zxid = prepared_zxid(state.zxid);
     Ok(state)
 }

@@ -7,13 +7,14 @@
 //! It goes to disk as any other lineage does (`lineage.rs`): a start finds all of the old data or all of the new. Its zxid
 //! is above every one that a client has seen, here or where the backup was made.
 
-use ringkeeper_state::mail::{Changes, Service, ToShard};
-use ringkeeper_wire::base::{Now, SessionId, ShardId, Xid, Zxid, path};
+use ringkeeper_state::mail::{AnswerKind, Changes, Service, ToShard};
+use ringkeeper_wire::base::{Epoch, Now, SessionId, ShardId, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 use super::Core;
 use crate::replica::Effects;
 use crate::replica::recovery::State;
+use crate::replica::restored_epoch::epoch_after_prepared;
 
 pub enum Restore {
     /// How the last one has ended, if there was one.
@@ -45,7 +46,14 @@ impl Core {
         out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
     }
 
-    /// A standalone server begins to write a backup once its journal is at rest.
+    /// A standalone server has no election. Its first transaction, which changes nothing, begins the epoch.
+    #[cold]
+    fn leave_prepared_state(&mut self, epoch: Epoch, now: Now) {
+        self.zxids.proposed = epoch.begin();
+        self.end_session(SessionId::NONE, Xid::default(), AnswerKind::Hangup, now);
+    }
+
+    /// A standalone server begins to write a backup once its journal is at rest, and leaves a prepared state at once.
     #[inline]
     pub(super) fn write_waiting_backup(&mut self, now: Now, out: &mut Effects) {
         if matches!(self.restore, Restore::Waiting(_)) && self.storage.journal.is_idle() && !self.storage.failed {
@@ -53,6 +61,11 @@ impl Core {
             self.reset_shards(out);
             self.storage.set_lineage_aside(out);
             self.disk().publish(0, now, out);
+        } else if let Some(epoch) = epoch_after_prepared(self.zxids.proposed, now.wall)
+            && !self.restore.is_under_way()
+            && !self.storage.failed
+        {
+            self.leave_prepared_state(epoch, now);
         }
     }
 

@@ -25,6 +25,7 @@ use super::epoch_change::plan::PLAN_MS_MAX;
 use super::events::Context;
 use super::links::LinkKind;
 use super::role::Role;
+use crate::replica::restored_epoch::epoch_after_prepared;
 use crate::replica::{EpochFile, PeerEffect};
 
 /// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still leads.
@@ -37,13 +38,14 @@ pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: A
 impl Member {
     /// This server was elected or appointed.
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
-        let settings = &self.settings;
+        let (settings, last) = (&self.settings, cx.core.zxids.proposed);
+        let restored = epoch_after_prepared(last, cx.now.wall).filter(|_| self.epochs.current() == Epoch::of(last));
         let elected = Elected {
             me: settings.me,
             by: self.voting.election().electors(),
             epoch_wait_ms_max: settings.epoch_wait_ms_max,
             gather_ms_max: self.voting.begin_term(),
-            accepted: self.epochs.accepted().0,
+            accepted: self.epochs.accepted().0.max(restored.map_or(0, |first| first.0 - 1)),
             announced: self.epoch_change.announced().map(|epoch| epoch.0),
             current: self.epochs.current().0,
             last: cx.core.storage.durable().expect("nobody votes for a server that has not said what is on its disk"),

@@ -1,0 +1,49 @@
+//! Where zxids continue after a restore. A backup does not tell how far its ensemble has come since, or whether it was
+//! restored before. The clock does, if no ensemble begins more than one epoch per second.
+
+use ringkeeper_wire::base::{Epoch, WallMs, Zxid};
+
+/// 2026-01-01T00:00:00Z. Seconds from then on stay below [`EPOCH_MAX`] until 2060.
+const ORIGIN_S: i64 = 1_767_225_600;
+
+/// Zxids never go back, so a later epoch would leave an ensemble too few of them.
+pub(super) const EPOCH_MAX: Epoch = Epoch(1 << 30);
+
+/// Room for the elections after a backup, where the clock is behind that backup's epoch.
+const EPOCHS_UNSEEN: i64 = 2048;
+
+/// Marks a prepared state. An ensemble that stops at this counter by chance only skips some epochs.
+const PREPARED_COUNTER: u32 = u32::from_be_bytes(*b"rest");
+
+/// The epoch in which data from `backup` is served, if that begins `now`.
+pub fn restored_epoch(backup: Zxid, now: WallMs) -> Epoch {
+    let (by_clock, old) = (Epoch(now.0 / 1000 - ORIGIN_S), Epoch::of(backup));
+    if old < by_clock && by_clock < EPOCH_MAX { by_clock } else { Epoch(old.0 + EPOCHS_UNSEEN) }
+}
+
+/// The zxid of a state that `backup restore --data-dir` writes. The clock is read only when a server first leads with it:
+/// otherwise the member that was prepared last would outrank the writes of the others.
+pub fn prepared_zxid(backup: Zxid) -> Zxid {
+    let epoch = backup.epoch() + i64::from(backup.counter() >= PREPARED_COUNTER);
+    Zxid(Zxid::begin_of(epoch).0 + i64::from(PREPARED_COUNTER))
+}
+
+/// The first epoch, if `last` is a prepared state.
+pub(super) fn epoch_after_prepared(last: Zxid, now: WallMs) -> Option<Epoch> {
+    (last.counter() == PREPARED_COUNTER).then(|| restored_epoch(last, now))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_restore_begins_higher_whatever_its_backup_and_a_wrong_clock_leaves_room() {
+        let first =
+            |epoch, s: i64| epoch_after_prepared(prepared_zxid(Epoch(epoch).begin()), WallMs((ORIGIN_S + s) * 1000));
+        assert_eq!([first(7, 9000), first(3, 9001), first(9001, 9002)], [9000, 9001, 9002].map(|it| Some(Epoch(it))));
+        assert_eq!([first(7, -ORIGIN_S), first(7, 1 << 31)], [Some(Epoch(2055)); 2]);
+        assert!(prepared_zxid(Zxid(0x1_ffff_0000)) > Zxid(0x1_ffff_0000));
+        assert_eq!(epoch_after_prepared(Zxid(0x1_0000_0007), WallMs(0)), None);
+    }
+}
