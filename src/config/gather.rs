@@ -239,7 +239,18 @@ pub(super) fn entries(path: &Path, bytes: &[u8]) -> Result<Vec<Setting>, ConfigE
             "write four hexadecimal digits after \\u, or \\\\ for a backslash",
         )
     })?;
-    Ok(entries.into_iter().map(|entry| Setting::new(entry.key, entry.value, at(entry.line))).collect())
+    let setting = |properties::Entry { key, value, line }| {
+        let value = as_typed(&key, &value).unwrap_or(value);
+        Setting::new(key, value, at(line))
+    };
+    Ok(entries.into_iter().map(setting).collect())
+}
+
+/// Editors save UTF-8, which Java's properties read as ISO-8859-1. Apache's keys must mean what they mean to Apache, and
+/// the session secret the same in every release.
+fn as_typed(key: &str, value: &str) -> Option<String> {
+    let bytes: Vec<u8> = value.chars().map(|letter| u8::try_from(letter).ok()).collect::<Option<_>>()?;
+    String::from_utf8(bytes).ok().filter(|_| key.starts_with("ringkeeper.") && key != "ringkeeper.sessionSecret")
 }
 
 /// The settings in effect, for `check-config`: every honoured key and the source of its value.

@@ -1,4 +1,4 @@
-//! `/api/history`, `/api/past` and `/api/accident`: the past of znodes, from this server's disk.
+//! `/api/history`, `/api/past`, `/api/accident` and `/api/reversals`: the past of znodes, from this server's disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use axum::Router;
 use axum::extract::Query;
 use axum::response::Response;
 use axum::routing::get;
-use ringkeeper_history::answers::{Change, Changes, Past};
+use ringkeeper_history::answers::{Change, Changes, Op, Past, Selection};
 use ringkeeper_history::json::parse_hex;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
-use ringkeeper_history::{self as history, Asker, Error, Source};
+use ringkeeper_history::{self as history, AccidentQuery, Asker, Error, Source};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{SessionId, Zxid};
 use serde::Deserialize;
@@ -32,11 +32,12 @@ pub(super) fn routes() -> Router<Arc<Console>> {
         .route("/api/history", get(show_changes))
         .route("/api/past", get(show_past))
         .route("/api/accident", get(show_accident))
+        .route("/api/reversals", get(show_reversals))
 }
 
 #[derive(Deserialize, Default)]
 #[serde(default)]
-struct Asked {
+pub(super) struct Asked {
     path: Option<String>,
     subtree: Option<String>,
     session: Option<String>,
@@ -48,6 +49,8 @@ struct Asked {
     depth: Option<String>,
     format: Option<String>,
     deletions: Option<String>,
+    op: Option<String>,
+    around: Option<String>,
 }
 
 /// A parameter, if it is given.
@@ -119,12 +122,41 @@ async fn show_past(user: User, Query(asked): Query<Asked>) -> Result<Response, F
     answer.await
 }
 
+impl Asked {
+    pub fn accident(&self) -> Result<AccidentQuery, Failure> {
+        let only_deletions =
+            parsed("deletions", &self.deletions, "true or false", |text| text.parse().ok())? == Some(true);
+        let path = self.path.clone().ok_or_else(|| bad_request("name a path"))?;
+        check_path(&path)?;
+        Ok(AccidentQuery {
+            path,
+            session: parsed("session", &self.session, "an id like 0x1f", parse_hex)?.map(SessionId),
+            op: parsed("op", &self.op, Op::NAMES, Op::parse)?.or(only_deletions.then_some(Op::Delete)),
+            since: moment("since", &self.since)?,
+            until: moment("until", &self.until)?,
+            around: parsed("around", &self.around, "a zxid like 0x1f", parse_hex)?.map(Zxid),
+        })
+    }
+}
+
 async fn show_accident(user: User, Query(asked): Query<Asked>) -> Result<Response, Failure> {
-    let only_deletions =
-        parsed("deletions", &asked.deletions, "true or false", |text| text.parse().ok())? == Some(true);
-    let path = asked.path.ok_or_else(|| bad_request("name a path"))?;
-    check_path(&path)?;
-    Turn::take(&user).await?.stream(move |source, asker, _| source.last_accident(&path, only_deletions, asker)).await
+    let query = asked.accident()?;
+    Turn::take(&user).await?.stream(move |source, asker, _| source.last_accident(&query, asker)).await
+}
+
+async fn show_reversals(user: User, Query(asked): Query<Asked>) -> Result<Response, Failure> {
+    let AccidentQuery { path, session, op, since, until, .. } = asked.accident()?;
+    let (Some(session), Some(Moment::Zxid(after)), Some(Moment::Zxid(through))) = (session, since, until) else {
+        return Err(bad_request("name a session, and zxids for since and until"));
+    };
+    let selection = Selection { session, op, after, through: through.max(after) };
+    let answer = Turn::take(&user).await?.stream(move |source, asker, sender| {
+        source.reversals(&path, selection, asker, &mut |page| {
+            page.into_iter().for_each(|it| sender.put(&Record::Reversal(it)));
+            Ok(())
+        })
+    });
+    answer.await
 }
 
 /// A subtree as it was, as far as the user may see it. `depth`: 0 is the znode alone, `None` all below it.

@@ -1,4 +1,4 @@
-//! Brings a subtree back to an earlier state.
+//! Takes a set of changes back, or a subtree to an earlier state.
 //!
 //! `GET /api/undo?path=P&to=MOMENT` changes nothing, and works in read mode, too:
 //!
@@ -13,7 +13,10 @@
 //!   "warnings": [SENTENCE], "known": as in /api/past }
 //! ```
 //!
-//! `POST /api/undo` with `{ "path": P, "to": ZXID, "fingerprint": F }`, both from that answer, needs write mode. It
+//! Without `to`, the parameters of `/api/accident` name a set of changes, and `overwrite=true` replaces later writes. The
+//! answer then has `"accident": { "session", "deed", "command" }`, and a `"command"` for what is left out.
+//!
+//! `POST /api/undo` with the same parameters and `"fingerprint": F` as JSON needs write mode. It
 //! gives `{ "summary": .. }`, or 409 if the differences are others by now. Every error says how far the undo has come.
 
 use std::collections::BTreeSet;
@@ -24,9 +27,10 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Json, Router};
-use ringkeeper_history::answers::{Past, Znode};
+use ringkeeper_history::answers::{Accident, Group, Past, Reversals, Znode};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_history::undo::{self, Difference, Plan, Rights, Step, Subtree, progress, upwards};
+use ringkeeper_history::undo::{self, Difference, Force, Plan, Reversal, Rights, Step, Subtree, progress, upwards};
+use ringkeeper_history::{AccidentQuery, Error};
 use ringkeeper_state::tree::{ZnodeInfo, ZnodeKind, acl};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{Acl, Perms, limits};
@@ -38,7 +42,7 @@ use serde_json::{Value, json};
 use super::changes::Editor;
 use super::query::Turn;
 use super::session::write;
-use super::user::{User, check_path};
+use super::user::User;
 use super::{Answer, Console, bad_request, compute, past};
 use crate::control::Failure;
 
@@ -53,8 +57,18 @@ pub(super) fn routes() -> Router<Arc<Console>> {
 
 #[derive(Deserialize)]
 struct UndoTarget {
+    #[serde(flatten)]
+    asked: past::Asked,
+    to: Option<String>,
+    overwrite: Option<String>,
+}
+
+struct Prepared {
     path: String,
-    to: String,
+    /// Without reversals for an undo to a moment.
+    then: Reversals,
+    accident: Option<Group>,
+    plan: Plan,
 }
 
 #[derive(Deserialize)]
@@ -66,12 +80,16 @@ struct Order {
 
 async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, Failure> {
     let turn = Turn::take(&user).await?;
-    let (then, plan, steps) = prepare(&user, &turn, &target).await?;
+    let (Prepared { path, then, accident, plan }, steps) = prepare(&user, &turn, &target).await?;
     let transactions = requests(&user, &steps)?.len();
-    let left_out = |(path, why): (&String, &undo::Reason)| json!({ "path": path, "why": why.text(), "is_gap": why.leaves_a_gap() });
     let answer = compute(move || {
+        let left_out = |(path, why): (&String, &undo::Reason)| {
+            let command = accident.zip(then.of(path)).and_then(|(set, it)| set.selection.overwrite(it, *why, path));
+            json!({ "path": path, "why": why.text(), "is_gap": why.leaves_a_gap(), "command": command })
+        };
+        let told = |it: Group| json!({ "session": it.selection.session.to_string(), "deed": it.deed(), "command": it.selection.command(&path) });
         json!({
-            "path": target.path, "zxid": then.zxid.to_string(), "time": then.time.0,
+            "path": path, "accident": accident.map(told), "zxid": then.zxid.to_string(), "time": then.time.0,
             "fingerprint": fingerprint(&plan), "summary": plan.summary(), "transactions": transactions,
             "differences": plan.differences.iter().map(difference).collect::<Value>(),
             "left_out": plan.left_out.iter().map(left_out).collect::<Value>(),
@@ -98,7 +116,7 @@ fn difference(it: &Difference) -> Value {
 
 async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
     let turn = Turn::take(&user).await?;
-    let (then, plan, mut steps) = prepare(&user, &turn, &order.target).await?;
+    let (Prepared { path, then, plan, .. }, mut steps) = prepare(&user, &turn, &order.target).await?;
     if let Some(why) = then.known.staleness() {
         return Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why} Nothing was changed.")));
     }
@@ -121,7 +139,7 @@ async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
         })?;
         done += count;
     }
-    let (path, to, from) = (&order.target.path, then.zxid, user.address.ip());
+    let (to, from) = (then.zxid, user.address.ip());
     tracing::info!(?path, %to, writes = done, %from, "a visitor of the console has undone changes");
     Ok(Json(json!({ "summary": plan.summary() })))
 }
@@ -130,17 +148,82 @@ fn too_large() -> Failure {
     bad_request("this is too large an undo for the console: use `ringkeeper undo`")
 }
 
-async fn prepare(
+async fn prepare(user: &User, turn: &Turn, target: &UndoTarget) -> Result<(Prepared, Vec<Step>), Failure> {
+    let (query, bytes_max) = (target.asked.accident()?, VALUE_BYTES_MAX.min(turn.page_bytes as u64 / 2));
+    if undo::is_system(&query.path) {
+        return Err(bad_request(format!(
+            "{} cannot be brought back: the servers keep /zookeeper themselves",
+            query.path
+        )));
+    }
+    let force = if target.overwrite.as_deref() == Some("true") { Force::Overwrite(None) } else { Force::Normal };
+    let prepared = match (&target.to, query.session) {
+        (Some(to), _) => plan_return(user, turn, &query.path, to, bytes_max).await?,
+        (None, Some(_)) => plan_reversal(user, turn, query, force, bytes_max).await?,
+        (None, None) => return Err(bad_request("name a moment with to, or a session")),
+    };
+    let user = user.clone();
+    compute(move || {
+        let may = |list: &[Acl], permission| user.may(list, permission);
+        let steps = prepared.plan.steps_for(&Rights { ids: &user.ids, may: &may });
+        Ok((prepared, steps))
+    })
+    .await
+}
+
+async fn plan_reversal(
     user: &User,
     turn: &Turn,
-    UndoTarget { path, to }: &UndoTarget,
-) -> Result<(Past, Plan, Vec<Step>), Failure> {
-    check_path(path)?;
-    if undo::is_system(path) {
-        return Err(bad_request(format!("{path} cannot be brought back: the servers keep /zookeeper themselves")));
+    query: AccidentQuery,
+    force: Force,
+    bytes_max: u64,
+) -> Result<Prepared, Failure> {
+    let path = query.path.clone();
+    let found = turn.ask(move |source, asker| source.last_accident(&query, asker)).await?;
+    let Some(accident @ Accident { selection: Some(selection), changes, .. }) = found.accident else {
+        return Err(bad_request(
+            "this member knows no such change of a persistent znode; only its client can create an ephemeral one",
+        ));
+    };
+    if changes > ZNODES_MAX {
+        return Err(too_large());
     }
+    let top = accident.top.clone();
+    let read = turn.ask(move |source, asker| {
+        let mut reversals = Vec::<Reversal>::new();
+        let rest = source.reversals(&top, selection, asker, &mut |page| {
+            reversals.extend(page);
+            let bytes: u64 = reversals.iter().map(|it| it.znode.stat.data_length as u64).sum();
+            let fits = bytes <= bytes_max && reversals.len() <= 2 * ZNODES_MAX;
+            fits.then_some(()).ok_or(Error::TooLarge { bytes_max: bytes_max as usize })
+        })?;
+        Ok(Reversals { reversals, ..rest })
+    });
+    let (mut then, mut infos) = (read.await?, living(user, &accident.top, bytes_max).await?);
+    for parent in upwards(&accident.top).skip(1) {
+        match user.read(parent).await {
+            Ok(info) if info.stat.czxid > then.zxid => infos.push(info),
+            Err(failure) if failure.status == StatusCode::NOT_FOUND => {}
+            _ => break,
+        }
+        let was = past::read(turn, parent, Moment::Zxid(then.zxid), Some(0)).await?.znodes;
+        then.reversals.splice(..0, was.into_iter().map(Reversal::from));
+    }
+    let user = user.clone();
+    compute(move || {
+        let (znodes, hidden) = as_seen(&user, &infos);
+        let mut plan =
+            undo::reverse(&then.reversals, &then.hidden, Subtree { znodes: &znodes, hidden: &hidden }, &force);
+        plan.warnings.splice(..0, accident.notes_on_nearby(&path));
+        plan.warnings
+            .extend(accident.is_cut.then(|| "The history has a gap, so the accident may have begun earlier.".into()));
+        Ok(Prepared { path, then, accident: Some(Group { selection, changes }), plan })
+    })
+    .await
+}
+
+async fn plan_return(user: &User, turn: &Turn, path: &str, to: &str, bytes_max: u64) -> Result<Prepared, Failure> {
     let to = Moment::parse(to, clock::now().wall).map_err(bad_request)?;
-    let bytes_max = VALUE_BYTES_MAX.min(turn.page_bytes as u64 / 2);
     let mut then = past::read(turn, path, to, None).await?;
     if then.znodes.len() > ZNODES_MAX
         || then.znodes.iter().map(|it| it.stat.data_length as u64).sum::<u64>() > bytes_max
@@ -151,7 +234,7 @@ async fn prepare(
     if infos.is_empty() && !then.znodes.is_empty() {
         add_missing_parents(user, turn, path, &mut then).await?;
     }
-    let user = user.clone();
+    let (user, path) = (user.clone(), path.to_owned());
     compute(move || {
         let (znodes, hidden) = as_seen(&user, &infos);
         let now = Subtree { znodes: &znodes, hidden: &hidden };
@@ -160,9 +243,13 @@ async fn prepare(
             return Err(bad_request(format!("{why}: a backup may have been restored since")));
         }
         let plan = undo::plan(&then, now);
-        let may = |list: &[Acl], permission| user.may(list, permission);
-        let steps = plan.steps_for(&Rights { ids: &user.ids, may: &may });
-        Ok((then, plan, steps))
+        let Past { zxid, time, hidden, known, .. } = then;
+        Ok(Prepared {
+            path,
+            then: Reversals { zxid, time, reversals: Vec::new(), hidden, known },
+            accident: None,
+            plan,
+        })
     })
     .await
 }

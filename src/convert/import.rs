@@ -67,7 +67,8 @@ pub fn import(
     let (state, report) = read(apache_dir, apache_log_dir, options, &mut Progress::new(say))?;
     let head = SnapshotHead {
         zxid: report.last_zxid,
-        wall: state.last_time,
+        // Without a transaction, only the import shows by when this state was reached.
+        wall: Some(state.last_time).filter(|time| time.0 > 0).unwrap_or_else(|| ringkeeper_sys::clock::now().wall),
         digest: report.digest,
         max_session: state.max_session,
         floor: SegmentId(0),

@@ -13,6 +13,7 @@ use ringkeeper_wire::marks::mark;
 use crate::answers::{Change, Stretch, Znode};
 use crate::error::{Error, Gap};
 use crate::index::Key;
+use crate::reversals::Recorded;
 use crate::timeline::Timeline;
 use crate::writes::each_write;
 
@@ -237,6 +238,35 @@ impl AccessFilter<'_> {
                 znodes.push(Znode { acl: acl::redact(&znode.acl), ..znode });
             }
         }
+        Ok(hidden)
+    }
+
+    /// As [`AccessFilter::hide_znodes`], for znodes that each have moments of their own.
+    pub fn hide_recorded(
+        &self,
+        page: &mut Vec<Recorded>,
+        top: &str,
+        closed: &mut BTreeSet<String>,
+    ) -> Result<Vec<String>, Error> {
+        let moments = page.iter().flat_map(|it| it.moments);
+        let Some(span) = moments.clone().min().zip(moments.max()) else { return Ok(Vec::new()) };
+        let paths = Vec::from_iter(page.iter().map(|it| it.reversal.znode.path.clone()));
+        closed.retain(|parent| paths[0] < format!("{parent}0"));
+        let (current, mut hidden) =
+            (self.current(&Vec::from_iter(paths.iter().map(String::as_str)), top, span)?, Vec::new());
+        page.retain_mut(|it| {
+            let Znode { path, acl, .. } = &mut it.reversal.znode;
+            let now = it.moments.map(|moment| current.rights(path, moment));
+            let is_below_hidden = path::parent(path).is_some_and(|parent| closed.contains(parent));
+            let is_shown = !is_below_hidden && it.reads && now.iter().all(|it| it.reads);
+            if !is_shown {
+                closed.extend(it.is_parent.then(|| path.clone()));
+                hidden.extend((!is_below_hidden).then(|| path.clone()));
+            } else if !(it.admins && now.iter().all(|it| it.admins)) {
+                *acl = acl::redact(acl);
+            }
+            is_shown
+        });
         Ok(hidden)
     }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Acl, SessionId, Stat, WallMs, Zxid};
 use serde::{Deserialize, Serialize};
 
+use crate::undo::Reversal;
 use crate::{Gap, json};
 
 /// One change of one znode. A multi makes several with the same zxid.
@@ -79,7 +80,64 @@ impl From<&Gap> for Stretch {
     }
 }
 
-/// A new value or ACL, or deletions that belong together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Op {
+    Create,
+    Delete,
+    SetData,
+    #[serde(rename = "setACL")]
+    SetAcl,
+}
+
+impl Op {
+    pub const NAMES: &str = "delete, setData, setACL or create";
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Op::Create => "create",
+            Op::Delete => "delete",
+            Op::SetData => "setData",
+            Op::SetAcl => "setACL",
+        }
+    }
+
+    pub fn parse(name: &str) -> Option<Op> {
+        [Op::Create, Op::Delete, Op::SetData, Op::SetAcl].into_iter().find(|op| op.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// A set of changes: those of one session, after one zxid and up to another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Selection {
+    #[serde(with = "json::session")]
+    pub session: SessionId,
+    /// `None`: of every kind.
+    pub op: Option<Op>,
+    #[serde(with = "json::zxid")]
+    pub after: Zxid,
+    #[serde(with = "json::zxid")]
+    pub through: Zxid,
+}
+
+impl Selection {
+    pub fn span(self) -> Stretch {
+        Stretch { after: self.after, through: self.through }
+    }
+
+    pub fn has(self, session: SessionId, zxid: Zxid, op: Op) -> bool {
+        session == self.session && self.span().contains(zxid) && self.op.is_none_or(|it| it == op)
+    }
+}
+
+/// A set of changes, and its size.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Group {
+    pub selection: Selection,
+    pub changes: usize,
+}
+
+/// The changes that an undo takes back.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Accident {
     pub last: Change,
@@ -92,6 +150,46 @@ pub struct Accident {
     pub deleted_before: usize,
     /// A gap lies just before it, so it may have begun earlier.
     pub is_cut: bool,
+    /// `None` from release 0.3.0.
+    pub selection: Option<Selection>,
+    /// What the undo leaves out, and the operator may have meant.
+    #[serde(default)]
+    pub nearby: Vec<Group>,
+}
+
+impl Accident {
+    pub(crate) fn ending_with(last: Change) -> Accident {
+        let (first, top) = (last.zxid, last.path.clone());
+        Accident { last, first, top, changes: 0, deleted_before: 0, is_cut: false, selection: None, nearby: Vec::new() }
+    }
+}
+
+/// What a set of changes has destroyed.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Reversals {
+    /// The last state before the set.
+    #[serde(with = "json::zxid")]
+    pub zxid: Zxid,
+    #[serde(with = "json::time")]
+    pub time: WallMs,
+    /// Sorted by path. They travel as records.
+    #[serde(skip)]
+    pub reversals: Vec<Reversal>,
+    /// As in [`Past`].
+    pub hidden: Vec<String>,
+    pub known: Known,
+}
+
+impl Reversals {
+    pub fn of(&self, path: &str) -> Option<&Reversal> {
+        self.reversals.get(self.reversals.binary_search_by(|it| it.znode.path.as_str().cmp(path)).ok()?)
+    }
+}
+
+impl AsMut<Known> for Reversals {
+    fn as_mut(&mut self) -> &mut Known {
+        &mut self.known
+    }
 }
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 //!   changes.rs, past.rs   the two questions      timeline.rs   which transactions are there, and when
 //!   access.rs             what ACLs hide         index.rs      which blocks of a segment concern a path
 //!   replay.rs, base.rs    a subtree at a zxid    upkeep.rs     what the purge spares
-//!   accident.rs           what an undo is for    earlier.rs    the past from before a synchronization
-//!   records.rs            long answers
+//!   accident/             what an undo is for    earlier.rs    the past from before a synchronization
+//!   reversals.rs          what it has destroyed  records.rs    long answers
 //! ```
 //!
 //! Does not know: where files are, or what is committed. A [`Source`] says both.
@@ -28,6 +28,7 @@ pub mod moment;
 mod past;
 pub mod records;
 mod replay;
+mod reversals;
 #[cfg(test)]
 mod tests;
 mod timeline;
@@ -36,6 +37,7 @@ pub mod upkeep;
 mod writes;
 
 pub use access::{Asker, Present};
+pub use accident::AccidentQuery;
 pub use bounds::Bounds;
 pub use changes::{LIMIT_MAX, Query};
 pub use error::{Error, Gap, Start};

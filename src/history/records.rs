@@ -5,16 +5,20 @@
 //! ```
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Acl, Id};
+use ringkeeper_wire::base::{Acl, Id, Zxid};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
-use crate::answers::Znode;
+use crate::answers::{Stretch, Znode};
+use crate::undo::{Fate, Reversal, Versions};
 
 pub const CONTENT_TYPE: &str = "application/vnd.ringkeeper.records";
+
+const FATES: [Fate; 5] = [Fate::Parent, Fate::Changed, Fate::Deleted, Fate::DeletedTwice, Fate::Created];
 
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
     Znode(Znode),
+    Reversal(Reversal),
     Hidden(String),
     /// An HTTP status. With 200 the text is the rest of the answer as JSON, and otherwise the error.
     End(u16, String),
@@ -25,18 +29,17 @@ impl Record {
         let (start, w) = (out.len(), &mut Writer(out));
         w.i32(0);
         match self {
-            Record::Znode(Znode { path, value, acl, stat, stored_owner }) => {
+            Record::Znode(znode) => {
                 w.0.push(0);
-                w.text(path);
-                w.buffer(value.as_deref());
-                w.i32(acl.len() as i32);
-                for Acl { perms, id } in acl {
-                    w.i32(*perms);
-                    w.text(&id.scheme);
-                    w.text(&id.id);
+                put_znode(w, znode);
+            }
+            Record::Reversal(Reversal { znode, fate, has_lost_value, has_lost_acl, left, restored, span }) => {
+                w.0.extend([3, *fate as u8, u8::from(*has_lost_value), u8::from(*has_lost_acl)]);
+                put_znode(w, znode);
+                w.i32(left.aversion);
+                for zxid in [left.czxid, left.mzxid, restored.unwrap_or(Zxid::NONE), span.after, span.through] {
+                    w.i64(zxid.0);
                 }
-                w.stat(stat);
-                w.i64(*stored_owner);
             }
             Record::Hidden(path) => {
                 w.0.push(1);
@@ -56,18 +59,42 @@ impl Record {
     pub fn decode(bytes: &[u8]) -> Result<Record, Malformed> {
         let r = &mut Reader::new(bytes);
         Ok(match r.take(1)? {
-            [0] => {
-                let (path, value) = (r.string()?.into_owned(), r.buffer()?.map(Bytes::copy_from_slice));
-                let count = r.count()?.unwrap_or(0);
-                let mut acl = Vec::with_capacity(count.min(bytes.len() / 12));
-                for _ in 0..count {
-                    acl.push(Acl { perms: r.i32()?, id: Id::new(&r.string()?, &r.string()?) });
-                }
-                Record::Znode(Znode { path, value, acl, stat: r.stat()?, stored_owner: r.i64()? })
-            }
+            [0] => Record::Znode(znode(r)?),
             [1] => Record::Hidden(r.string()?.into_owned()),
             [2] => Record::End(r.i32()? as u16, r.string()?.into_owned()),
+            [3] => Record::Reversal(Reversal {
+                fate: *FATES.get(usize::from(r.take(1)?[0])).ok_or(Malformed("an unknown fate"))?,
+                has_lost_value: r.take(1)? == [1],
+                has_lost_acl: r.take(1)? == [1],
+                znode: znode(r)?,
+                left: Versions { aversion: r.i32()?, czxid: Zxid(r.i64()?), mzxid: Zxid(r.i64()?) },
+                restored: Some(Zxid(r.i64()?)).filter(|it| *it != Zxid::NONE),
+                span: Stretch { after: Zxid(r.i64()?), through: Zxid(r.i64()?) },
+            }),
             _ => return Err(Malformed("a record of an unknown kind")),
         })
     }
+}
+
+fn put_znode(w: &mut Writer<'_>, Znode { path, value, acl, stat, stored_owner }: &Znode) {
+    w.text(path);
+    w.buffer(value.as_deref());
+    w.i32(acl.len() as i32);
+    for Acl { perms, id } in acl {
+        w.i32(*perms);
+        w.text(&id.scheme);
+        w.text(&id.id);
+    }
+    w.stat(stat);
+    w.i64(*stored_owner);
+}
+
+fn znode(r: &mut Reader<'_>) -> Result<Znode, Malformed> {
+    let (path, value) = (r.string()?.into_owned(), r.buffer()?.map(Bytes::copy_from_slice));
+    let count = r.count()?.unwrap_or(0);
+    let mut acl = Vec::with_capacity(count.min(16));
+    for _ in 0..count {
+        acl.push(Acl { perms: r.i32()?, id: Id::new(&r.string()?, &r.string()?) });
+    }
+    Ok(Znode { path, value, acl, stat: r.stat()?, stored_owner: r.i64()? })
 }

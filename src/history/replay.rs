@@ -9,11 +9,14 @@ use ringkeeper_state::tree::{CONTAINER_OWNER, Meta, SnapshotNode, TreeRules, Zno
 use ringkeeper_wire::base::{Acl, AclList, SessionId, Stat, Zxid, path};
 use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn, TxnHeader};
 
-use crate::answers::Znode;
+use crate::access::Asker;
+use crate::answers::{Op, Selection, Znode};
 use crate::bounds::is_within;
 use crate::error::Error;
 use crate::index::Key;
+use crate::reversals::{Recorded, Recorder};
 use crate::timeline::Timeline;
+use crate::undo::upwards;
 use crate::writes::{Write, each_write};
 
 /// What a znode costs in an answer, beside its path, value and ACL.
@@ -43,7 +46,7 @@ impl Scope<'_> {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Node {
     meta: Meta,
     value: Option<Bytes>,
@@ -55,13 +58,13 @@ struct Node {
     children: i32,
 }
 
-fn weight(path: &str, value: Option<&[u8]>, acl: &[Acl]) -> usize {
+pub(crate) fn weight(path: &str, value: Option<&[u8]>, acl: &[Acl]) -> usize {
     let acl: usize = acl.iter().map(|it| size_of::<Acl>() + it.id.scheme.len() + it.id.id.len()).sum();
     ZNODE_BYTES + path.len() + value.map_or(0, <[u8]>::len) + acl
 }
 
 #[derive(Default)]
-struct Subtree {
+struct Subtree<'a> {
     nodes: BTreeMap<String, Node>,
     /// The owners of the ephemerals that the scope touches, and the other way round.
     owners: BTreeMap<String, i64>,
@@ -69,9 +72,14 @@ struct Subtree {
     bytes: usize,
     /// The first path of the next page.
     end: Option<String>,
+    /// The changes to record, if any.
+    selection: Option<Selection>,
+    recorder: Recorder<'a>,
+    /// This znode and its ancestors are recorded as they are.
+    recorded_parent: String,
 }
 
-impl Subtree {
+impl Subtree<'_> {
     /// Once it is, nothing is added or taken any more.
     fn is_too_large(&self, scope: Scope<'_>) -> bool {
         self.bytes > scope.bytes_max.saturating_add(scope.from.map_or(0, |_| scope.bytes_max.max(LONE_ZNODE_BYTES)))
@@ -92,9 +100,18 @@ impl Subtree {
 
     /// Leaves the last znodes to the next page.
     fn shrink(&mut self, scope: Scope<'_>) {
-        while scope.from.is_some() && self.bytes > scope.bytes_max && self.nodes.len() > 1 {
-            let (path, Node { value, acl, .. }) = self.nodes.pop_last().expect("there are two");
-            self.bytes -= acl.map_or(ZNODE_BYTES / 4, |acl| weight(&path, value.as_deref(), &acl));
+        while scope.from.is_some() && self.bytes + self.recorder.bytes > scope.bytes_max {
+            let (nodes, recorded) = (self.nodes.keys(), self.recorder.recorded.keys());
+            let last = nodes.clone().next_back().max(recorded.clone().next_back());
+            let Some(path) =
+                last.filter(|last| nodes.take(1).chain(recorded.take(1)).any(|first| first < *last)).cloned()
+            else {
+                return;
+            };
+            self.recorder.forget(&path);
+            if let Some(Node { value, acl, .. }) = self.nodes.remove(&path) {
+                self.bytes -= acl.map_or(ZNODE_BYTES / 4, |acl| weight(&path, value.as_deref(), &acl));
+            }
             while let Some(child) =
                 self.owners.range(format!("{path}/")..format!("{path}0")).next().map(|it| it.0.clone())
             {
@@ -170,11 +187,39 @@ impl Subtree {
             return;
         }
         each_write(txn, &mut |write| {
-            if self.follows(scope, write.path) {
-                self.write(scope, header, &write);
-                self.shrink(scope);
+            let is_selected = |op: &Op| self.selection.is_some_and(|it| it.has(header.session, header.zxid, *op));
+            let op = write.client_op().filter(|op| is_selected(op) && is_within(write.path, scope.top));
+            if op.is_some() {
+                self.record_parents(write.path, header.zxid);
+            } else {
+                self.recorded_parent.clear();
+                self.recorder.observe(&write, header.zxid);
             }
+            if self.follows(scope, write.path) {
+                if op.is_some() {
+                    self.record(write.path, op, header.zxid);
+                }
+                self.write(scope, header, &write);
+                if op == Some(Op::Create) {
+                    self.record(write.path, op, header.zxid);
+                }
+            }
+            self.shrink(scope);
         });
+    }
+
+    fn record(&mut self, path: &str, op: Option<Op>, zxid: Zxid) {
+        if let Some(znode) = self.nodes.get(path).and_then(|node| znode((path.to_owned(), node.clone()))) {
+            self.recorder.record(znode, op, zxid);
+        }
+    }
+
+    fn record_parents(&mut self, path: &str, zxid: Zxid) {
+        let parent = path::parent(path).unwrap_or_default();
+        if parent != self.recorded_parent {
+            upwards(path).skip(1).for_each(|ancestor| self.record(ancestor, None, zxid));
+            parent.clone_into(&mut self.recorded_parent);
+        }
     }
 
     fn write(&mut self, scope: Scope<'_>, header: &TxnHeader, &Write { path, txn }: &Write<'_>) {
@@ -245,14 +290,49 @@ fn znode((path, node): (String, Node)) -> Option<Znode> {
 impl Timeline<'_> {
     /// The znodes after the transaction `zxid`, sorted by their paths, and where the next page begins.
     pub(crate) fn replay(&self, scope: Scope<'_>, zxid: Zxid) -> Result<(Vec<Znode>, Option<String>), Error> {
-        let (base, mut subtree) = self.base(zxid, |subtree: &mut Subtree, node, acl| subtree.load(scope, node, acl))?;
+        let subtree = self.follow(scope, (zxid, zxid), |_| ())?;
+        Ok((subtree.nodes.into_iter().filter_map(znode).collect(), subtree.end))
+    }
+
+    /// What the selected changes have destroyed, sorted by path, and where the next page begins.
+    pub(crate) fn record(
+        &self,
+        scope: Scope<'_>,
+        selection: Selection,
+        asker: Option<&dyn Asker>,
+    ) -> Result<(Vec<Recorded>, Option<String>), Error> {
+        let mut subtree = self.follow(scope, (selection.after, selection.through), |it| {
+            (it.selection, it.recorder.asker) = (Some(selection), asker);
+        })?;
+        let since =
+            self.scan((selection.through, self.source.through), Key::subtree(scope.top).as_deref(), &mut |entry| {
+                each_write(&entry.txn, &mut |write| subtree.recorder.observe(&write, entry.header.zxid));
+                subtree.shrink(scope);
+            });
+        match since {
+            // What happened since only refines the answer.
+            Ok(()) | Err(Error::Damaged(_)) => Ok((subtree.recorder.recorded.into_values().collect(), subtree.end)),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replays from a snapshot at or before `from`.
+    fn follow<'a>(
+        &self,
+        scope: Scope<'_>,
+        (from, through): (Zxid, Zxid),
+        prepare: impl FnOnce(&mut Subtree<'a>),
+    ) -> Result<Subtree<'a>, Error> {
+        let (base, mut subtree) =
+            self.base(from, |subtree: &mut Subtree<'a>, node, acl| subtree.load(scope, node, acl))?;
         let keys = Key::subtree(scope.top).map(|keys| [keys, vec![Key::CLOSES]].concat());
+        prepare(&mut subtree);
         if !subtree.is_too_large(scope) {
-            self.scan((base, zxid), keys.as_deref(), &mut |entry| subtree.apply(scope, entry))?;
+            self.scan((base, through), keys.as_deref(), &mut |entry| subtree.apply(scope, entry))?;
         }
         if subtree.is_too_large(scope) {
             return Err(Error::TooLarge { bytes_max: scope.bytes_max });
         }
-        Ok((subtree.nodes.into_iter().filter_map(znode).collect(), subtree.end))
+        Ok(subtree)
     }
 }

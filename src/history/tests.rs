@@ -1,5 +1,7 @@
 //! Bad days that the simulation meets too seldom, or only excuses. It compares the ordinary answers with its model.
 
+mod accidents;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
@@ -100,8 +102,12 @@ impl Server {
     }
 
     fn write(&mut self, txn: Txn<'_>) -> i64 {
-        (self.zxid, self.time) = (self.zxid + 1, self.time + 1000);
-        let header = TxnHeader { session: SessionId(7), cxid: Xid(1), zxid: Zxid(self.zxid), time: WallMs(self.time) };
+        self.write_as(SessionId(7), 1000, txn)
+    }
+
+    fn write_as(&mut self, session: SessionId, after_ms: i64, txn: Txn<'_>) -> i64 {
+        (self.zxid, self.time) = (self.zxid + 1, self.time + after_ms);
+        let header = TxnHeader { session, cxid: Xid(1), zxid: Zxid(self.zxid), time: WallMs(self.time) };
         self.tree.apply(&header, &txn, &mut TreeChanges::new()).unwrap();
         let digest = Some(txn::TxnDigest { version: txn::DIGEST_VERSION, tree: self.tree.digest() });
         self.written.journal.append(header.zxid, |out| txn::encode(out, &header, &txn, digest));
@@ -164,6 +170,10 @@ impl Server {
         let find = |file: &[u8]| file.chunks(4096).position(|block| block[100..108] == zxid.to_be_bytes());
         self.written.files.values_mut().find_map(|file| find(file).map(|at| (file, at * 4096))).unwrap()
     }
+}
+
+fn at(path: &str) -> AccidentQuery {
+    AccidentQuery { path: path.into(), ..AccidentQuery::default() }
 }
 
 fn zxid(zxid: i64) -> Moment {
@@ -426,7 +436,7 @@ fn a_purge_spares_a_few_snapshots_within_the_bounds() {
 fn the_last_accident_is_a_whole_deletion_or_a_new_value_and_no_ordinary_work() {
     let mut server = Server::new();
     let found = |server: &Server| {
-        let accident = server.source().last_accident("/t", false, Some(server)).unwrap().accident;
+        let accident = server.source().last_accident(&at("/t"), Some(server)).unwrap().accident;
         accident.map(|it| (it.first.0, it.top, it.changes))
     };
     ["/t", "/t/old", "/t/hot", "/t/a", "/t/a/1", "/t/a/2"].iter().for_each(|it| _ = server.create(it, &OPEN_ACL));
@@ -442,7 +452,7 @@ fn the_last_accident_is_a_whole_deletion_or_a_new_value_and_no_ordinary_work() {
     assert_eq!(found(&server), Some((written, "/t".to_owned(), 1)));
     (0..10).for_each(|_| _ = server.set("/t"));
     assert_eq!(found(&server), deletion);
-    let (file, at) = server.batch_of(deleted[0]);
-    file[at + 110] ^= 1;
-    assert!(server.source().last_accident("/t", false, None).unwrap().accident.unwrap().is_cut);
+    let (file, offset) = server.batch_of(deleted[0]);
+    file[offset + 110] ^= 1;
+    assert!(server.source().last_accident(&at("/t"), None).unwrap().accident.unwrap().is_cut);
 }

@@ -172,6 +172,8 @@ impl<'a> Timeline<'a> {
         let base = match oldest {
             Some((Zxid::ZERO, time)) => (Zxid::ZERO, first_time.map_or(time, |first| first.min(time))),
             _ if self.begins_empty() => (Zxid::ZERO, first_time.unwrap_or(self.source.now)),
+            // A state of unknown time counts from the first transaction after it.
+            Some((zxid, WallMs(0))) => (zxid, first_time.unwrap_or(self.source.now)),
             _ => oldest.ok_or(Error::Empty)?,
         };
         let why = match (self.is_complete(), self.oldest_floor().0) {

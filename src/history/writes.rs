@@ -2,7 +2,7 @@
 
 use ringkeeper_wire::codec::txn::{Entry, Txn, TxnHeader};
 
-use crate::answers::Change;
+use crate::answers::{Change, Op};
 
 /// One znode's part of a transaction.
 pub(crate) struct Write<'a> {
@@ -31,7 +31,7 @@ impl Write<'_> {
         Change {
             zxid,
             time,
-            op: self.op().to_owned(),
+            op: self.client_op().map_or("expire", Op::name).to_owned(),
             path: self.path.to_owned(),
             session,
             bytes: self.bytes(),
@@ -39,13 +39,14 @@ impl Write<'_> {
         }
     }
 
-    fn op(&self) -> &'static str {
+    /// `None`: the znode goes with its session.
+    pub fn client_op(&self) -> Option<Op> {
         match self.txn {
-            Txn::Create { .. } => "create",
-            Txn::Delete { .. } => "delete",
-            Txn::SetAcl { .. } => "setACL",
-            Txn::CloseSession { .. } => "expire",
-            _ => "setData",
+            Txn::Create { .. } => Some(Op::Create),
+            Txn::Delete { .. } => Some(Op::Delete),
+            Txn::SetAcl { .. } => Some(Op::SetAcl),
+            Txn::CloseSession { .. } => None,
+            _ => Some(Op::SetData),
         }
     }
 

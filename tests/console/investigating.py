@@ -53,6 +53,9 @@ def somebody_deleted_a_znode(shop, browser):
     zk.create("/app/config", b"in a hurry")
     button(dialog, "Undo").click()
     expect(dialog.get_by_role("alert")).to_be_visible()
+    expect(dialog).to_contain_text("/app/config is left out: it was written since")
+    expect(dialog).to_contain_text("--overwrite=/app/config")
+    dialog.get_by_label("Overwrite what was written since").check()
     expect(dialog).to_contain_text("- in a hurry")
     assert zk.get("/app/config")[0] == b"in a hurry"
     saved(page, "Undo")

@@ -2,6 +2,8 @@
 
 import contextlib
 import json
+import shlex
+import shutil
 import signal
 import socket
 import subprocess
@@ -344,3 +346,52 @@ def test_a_subtree_is_restored_while_the_named_admin_port_is_down(operated, tmp_
     desk.run("backup", "restore", tmp_path / "backup", "--path", "/app", "--yes", "--admin", three[1].admin)
     with three[2].connect() as client:
         assert client.get("/app")[0] == b"saved"
+
+
+def test_an_undo_mends_recreated_parents_and_names_the_command_for_what_differs(operated):
+    desk, one = operated()
+    with one[1].connect() as culprit, one[1].connect() as application:
+        paths = ["/shop", "/shop/next id", "/shop/stock"]
+        for path in paths:
+            application.create(path, b"1000")
+        culprit.delete("/shop/stock")
+        application.set("/shop/next id", b"2000")
+        culprit.delete("/shop/next id")
+        culprit.delete("/shop")
+        application.create("/shop")
+        application.create("/shop/next id", b"1")
+        said = desk.run("undo", "/shop", "--yes", code=9)
+        assert [application.get(it)[0] for it in paths] == [b"1000", b"1", b"1000"]
+        desk.run(*shlex.split(said.split("To overwrite it: ringkeeper")[1].splitlines()[0]), "--yes")
+        assert application.get("/shop/next id")[0] == b"2000"
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_no_restore_issues_a_zxid_again(operated, tmp_path, count):
+    desk, servers = operated(count)
+    desk.run("backup", "save", tmp_path / "backup")
+    seen = 0
+    for is_online in False, False, True, True, False:
+        for member in servers.members:
+            member.stop()
+        for member in servers.members:
+            shutil.rmtree(member.data / "ringkeeper")
+            if not is_online:
+                desk.run("backup", "restore", tmp_path / "backup", "--data-dir", member.data)
+        for member in servers.members:
+            member.launch()
+        desk.run("status", "--wait", "60")
+        if is_online:
+            desk.run("backup", "restore", tmp_path / "backup", "--yes")
+        desk.run("status", "--wait", "60")
+        with servers[1].connect() as client:
+            assert client.set("/", b"").mzxid > seen
+            seen = [client.set("/", b"").mzxid for _ in range(20)][-1]
+
+
+@pytest.mark.parametrize("setting", ["historyHours=0", "historyForget=/clés"])
+def test_the_route_for_backups_hides_what_the_history_hides(operated, setting):
+    _, one = operated(settings=f"ringkeeper.{setting}\n")
+    with one[1].connect() as client:
+        zxid = client.create("/clés", b"secret")[1].czxid
+    assert http(one[1], f"/backup/transactions?after={zxid - 1:#x}")[0] == 410

@@ -1,4 +1,4 @@
-//! Keeps the past of forgotten paths out of `/backup/transactions`.
+//! Keeps what the history hides, by path or by age, out of `/backup/transactions`.
 //!
 //! A record cannot be left out or blanked, because digests chain them. So only a caller that follows gets such records: it
 //! has just had the state before them, and sees each value as it is written. Any other caller must take a new snapshot.
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use axum::http::request::Parts;
 use ringkeeper_config::history_bounds;
 use ringkeeper_history::{Bounds, writes_any};
-use ringkeeper_wire::base::{Id, Zxid};
+use ringkeeper_wire::base::{Id, WallMs, Zxid};
 use ringkeeper_wire::codec::{Reader, txn};
 
 use super::{Caller, Control};
@@ -54,8 +54,10 @@ impl Control {
     }
 }
 
-pub(super) fn shows_forgotten(answer: &[u8], bounds: &Bounds) -> bool {
+pub(super) fn shows_forgotten(answer: &[u8], bounds: &Bounds, now: WallMs) -> bool {
     let mut reader = Reader::new(answer);
-    let is_harmless = |record| txn::decode(record).is_ok_and(|it| !writes_any(&it.txn, |path| bounds.forgets(path)));
-    !bounds.forgotten.is_empty() && !std::iter::from_fn(|| reader.buffer().ok()?).all(is_harmless)
+    let is_hidden = |time, path: &str| !bounds.is_on() || time < bounds.horizon(now) || bounds.forgets(path);
+    let is_harmless =
+        |record| txn::decode(record).is_ok_and(|it| !writes_any(&it.txn, |path| is_hidden(it.header.time, path)));
+    !std::iter::from_fn(|| reader.buffer().ok()?).all(is_harmless)
 }

@@ -136,8 +136,10 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         false => (Bytes::new(), after),
     };
     let (follows, bounds, records) = (control.take_follower(&request, after), control.history_bounds(), body.clone());
-    if !follows && aside(move || forgetting::shows_forgotten(&records, &bounds)).await {
-        let why = format!("the transactions after zxid {after} change a path of ringkeeper.historyForget [RK2130]");
+    if !follows && aside(move || forgetting::shows_forgotten(&records, &bounds, time)).await {
+        let why = format!(
+            "ringkeeper.historyHours, historyMb or historyForget hides transactions after zxid {after} [RK2130]"
+        );
         return Err(Failure::new(StatusCode::GONE, why));
     }
     if follows || last >= through {

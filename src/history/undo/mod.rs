@@ -1,17 +1,20 @@
-//! The writes that bring a subtree back to an earlier state. [`plan`] finds what differs; `steps.rs` puts the writes
-//! in order.
+//! The writes of an undo. [`reverse`] takes a set of changes back, [`plan`] returns to an earlier state, and `steps.rs`
+//! puts the writes in order.
 //!
 //! Paths are the server's, without a chroot.
 
 mod compare;
+mod reversal;
 mod steps;
 #[cfg(test)]
 mod tests;
+mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::successors;
 
 pub use compare::{Comparison, Edit, Node, compare};
+pub use reversal::{Fate, Force, Reversal, Versions, reverse};
 use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Zxid, path};
 pub use steps::{Rights, Step, progress, requests};
@@ -74,6 +77,10 @@ pub enum Reason {
     /// If it is gone, with all that was below it.
     HiddenAcl,
     NotEmpty,
+    WrittenSince,
+    DeletedSince,
+    DeletedTwice,
+    Recreated,
 }
 
 impl Reason {
@@ -85,12 +92,21 @@ impl Reason {
             Reason::Hidden => "an ACL hides it from you, or the history does not have it",
             Reason::HiddenAcl => "only a user with the permission a sees its whole ACL, and can bring it back",
             Reason::NotEmpty => "it is new, but a znode below it stays",
+            Reason::WrittenSince => "it was written since, and still differs",
+            Reason::DeletedSince => "it was deleted since",
+            Reason::DeletedTwice => "it was deleted twice, and only its later value comes back",
+            Reason::Recreated => "it was created again, empty or more open, and --only-missing changes no znode",
         }
     }
 
     /// Whether a persistent znode may still differ afterwards.
     pub fn leaves_a_gap(self) -> bool {
-        matches!(self, Reason::Taken | Reason::Hidden | Reason::HiddenAcl)
+        matches!(self, Reason::Taken | Reason::Hidden | Reason::HiddenAcl | Reason::Recreated)
+            || self.can_be_overwritten()
+    }
+
+    pub fn can_be_overwritten(self) -> bool {
+        matches!(self, Reason::WrittenSince | Reason::DeletedSince | Reason::DeletedTwice)
     }
 }
 
@@ -161,6 +177,18 @@ impl Plan {
         });
         self.left_out.retain(|_, why| !matches!(why, Reason::IsEphemeral | Reason::NotEmpty));
         self
+    }
+
+    /// Names the parents that an application has made up since, which [`Plan::only_missing`] leaves as they are.
+    pub fn name_recreated(&mut self) {
+        for difference in &self.differences {
+            if let Difference::Change { now, then, sets_value, .. } = difference
+                && reversal::is_poor_namesake(now, then)
+                && (*sets_value || !steps::is_lent(now, then))
+            {
+                self.left_out.insert(now.path.clone(), Reason::Recreated);
+            }
+        }
     }
 
     /// Differs between two plans if they write anything else, or overwrite anything else. Versions alone do not tell:
@@ -276,6 +304,6 @@ fn warnings(plan: &Plan, old: &ByPath<'_>, live: &ByPath<'_>) -> Vec<String> {
 }
 
 /// The ten digits at the end of a sequential znode's name.
-fn sequence(path: &str) -> Option<i64> {
+pub(crate) fn sequence(path: &str) -> Option<i64> {
     path.get(path.len().checked_sub(10)?..).filter(|it| it.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }

@@ -109,8 +109,13 @@ fn granted(list: &[Acl], id: &Id) -> i32 {
 }
 
 /// Whether `list` may let somebody read whom `other` does not.
-fn has_other_readers(list: &[Acl], other: &[Acl]) -> bool {
+pub(super) fn has_other_readers(list: &[Acl], other: &[Acl]) -> bool {
     list.iter().any(|it| it.perms & !granted(other, &it.id) & Perms::READ != 0)
+}
+
+/// Whether `list` may allow somebody anything that `other` does not.
+pub(super) fn grants_more(list: &[Acl], other: &[Acl]) -> bool {
+    list.iter().any(|it| it.perms & !granted(other, &it.id) != 0)
 }
 
 /// A list that grants only what both do.

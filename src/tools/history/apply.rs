@@ -1,13 +1,16 @@
 //! Makes the writes of a plan, and says how far it has come if it stops.
 
+use std::collections::BTreeSet;
+
 use ringkeeper_client::{Change, Client, Error, Lifetime, NewNode, Refusal};
 use ringkeeper_history::undo::{Plan, Rights, Step, progress, requests};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::tree::{ZnodeKind, acl};
-use ringkeeper_wire::base::{Acl, ErrorCode, Id};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, path};
 
 use crate::shell::failure::{Kind, Outcome};
 use crate::shell::output::{Bar, note};
+use crate::shell::paths::within;
 use crate::shell::signals::{self, SignalGuard};
 
 /// What one transaction holds. Both are below the defaults of every server.
@@ -29,9 +32,23 @@ pub(super) fn count(steps: &[Step]) -> usize {
     requests(steps, STEPS_MAX, BYTES_MAX).len()
 }
 
-/// `skips_existing`: a znode that somebody else creates meanwhile is left as it is.
-pub(super) fn write(client: &Client, plan: &Plan, mut steps: Vec<Step>, skips_existing: bool) -> Outcome {
-    use ErrorCode::{BadArguments, NodeExists, QuotaExceeded};
+/// What happens to a znode that somebody else writes first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conflicts {
+    Stop,
+    SkipExisting,
+    Skip,
+}
+
+/// Returns the paths that were skipped.
+pub(super) fn write(
+    client: &Client,
+    plan: &Plan,
+    mut steps: Vec<Step>,
+    conflicts: Conflicts,
+) -> Outcome<BTreeSet<String>> {
+    use ErrorCode::{BadArguments, BadVersion, NoNode, NodeExists, NotEmpty, QuotaExceeded};
+    let mut skipped = BTreeSet::new();
     let (_catch, mut bar, mut done) = (SignalGuard::all(), Bar::start(), 0);
     while done < steps.len() {
         if let Err(signal) = signals::check() {
@@ -48,9 +65,14 @@ pub(super) fn write(client: &Client, plan: &Plan, mut steps: Vec<Step>, skips_ex
         let step = steps[done + index.min(count - 1)].clone();
         if matches!(error, Error::Refused(BadArguments | QuotaExceeded)) && plan.free_room_first(&mut steps[done..]) {
             note("The server has no room, so what frees some is done first.");
-        } else if error == Error::Refused(NodeExists) && skips_existing {
-            note(&format!("Left out: {}: somebody else has just created it.", step.path()));
-            steps.retain(|other| other.path() != step.path());
+        } else if let (Conflicts::Skip, Error::Refused(code @ (BadVersion | NoNode | NodeExists | NotEmpty)))
+        | (Conflicts::SkipExisting, Error::Refused(code @ NodeExists)) = (conflicts, &error)
+        {
+            let is_orphan = *code == NoNode && matches!(step, Step::Create { .. });
+            let gone = path::parent(step.path()).filter(|_| is_orphan);
+            let goes =
+                |it: &mut Step| it.path() == step.path() || gone.is_some_and(|gone| within(gone, it.path()).is_some());
+            skipped.extend(steps.extract_if(done.., goes).map(|it| it.path().to_owned()));
         } else {
             let is_refused = matches!(error, Error::Refused(_) | Error::Unreachable(_) | Error::Login(_));
             let so_far = progress(&steps, done, if is_refused { 0 } else { count });
@@ -59,7 +81,7 @@ pub(super) fn write(client: &Client, plan: &Plan, mut steps: Vec<Step>, skips_ex
             return Err(kind.because(format!("{why}; {so_far} [{code}]")));
         }
     }
-    Ok(())
+    Ok(skipped)
 }
 
 fn explain(step: &Step, error: Error) -> (Kind, String) {

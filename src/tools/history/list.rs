@@ -49,7 +49,7 @@ pub struct HistoryArgs {
     place: Place,
 }
 
-fn session(text: &str) -> Result<SessionId, &'static str> {
+pub(super) fn session(text: &str) -> Result<SessionId, &'static str> {
     parse_hex(text).map(SessionId).ok_or("write a session like 0x100000a2b3c0001")
 }
 

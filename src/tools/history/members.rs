@@ -4,10 +4,10 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use ringkeeper_client::{Client, Options};
-use ringkeeper_history::Query;
-use ringkeeper_history::answers::{Accident, Changes, Known, LastAccident, Past, Stretch};
+use ringkeeper_history::answers::{Accident, Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
+use ringkeeper_history::{AccidentQuery, Query};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::Zxid;
 use serde::de::DeserializeOwned;
@@ -113,7 +113,7 @@ impl Members {
             let mut rest: Past = self.get(admin, "/api/past", &query, &mut |record| match record {
                 Record::Znode(znode) => znodes.push(znode),
                 Record::Hidden(path) => hidden.push(path),
-                Record::End(..) => {}
+                Record::Reversal(_) | Record::End(..) => {}
             })?;
             znodes.append(&mut rest.znodes);
             hidden.append(&mut rest.hidden);
@@ -148,33 +148,86 @@ impl Members {
         self.gather(ask, is_whole, fill)
     }
 
-    /// Errors: also if a later accident, or the beginning of this one, may lie where no member knows.
-    pub(super) fn last_accident(&self, path: &str, only_deletions: bool) -> Outcome<Option<Accident>> {
-        type Found = (Option<Accident>, Vec<Stretch>);
+    pub(super) fn reversals(
+        &self,
+        path: &str,
+        Selection { session, op, after, through }: Selection,
+    ) -> Outcome<Reversals> {
+        let query = [
+            ("path", text(Some(path))),
+            ("session", text(Some(session))),
+            ("op", text(op.map(Op::name))),
+            ("since", text(Some(after))),
+            ("until", text(Some(through))),
+        ];
         let ask = |admin: &AdminAddress| {
-            let query = [("path", text(Some(path))), ("deletions", text(Some(only_deletions)))];
-            let LastAccident { accident, known } = self.get(admin, "/api/accident", &query, &mut drop)?;
-            Ok((accident, unknown(&known)))
+            let mut reversals = Vec::new();
+            let rest = self.get(admin, "/api/reversals", &query, &mut |record| {
+                if let Record::Reversal(it) = record {
+                    reversals.push(it);
+                }
+            })?;
+            Ok(Reversals { reversals, ..rest })
         };
-        let is_sure = |(accident, unknown): &Found| match accident {
+        let is_whole = |it: &Reversals| it.hidden.is_empty() || it.known.gaps.is_empty();
+        self.gather(ask, is_whole, |one, other| {
+            std::cmp::max_by_key(other, one, |it| (is_whole(it), it.reversals.len()))
+        })
+    }
+
+    /// `None`: there certainly is none. Errors: also if the accident, or a part of it, may lie where no member knows.
+    pub(super) fn last_accident(&self, asked: &AccidentQuery) -> Outcome<Option<Accident>> {
+        type Found = (Option<Accident>, Vec<Stretch>, Vec<String>);
+        let query = [
+            ("path", text(Some(&asked.path))),
+            ("deletions", text(Some(asked.op == Some(Op::Delete)))),
+            ("session", text(asked.session)),
+            ("op", text(asked.op.map(Op::name))),
+            ("since", text(asked.since)),
+            ("until", text(asked.until)),
+        ];
+        let ask = |admin: &AdminAddress| {
+            let LastAccident { accident, known } = self.get(admin, "/api/accident", &query, &mut drop)?;
+            // A member refuses a span that it does not know whole.
+            Ok((accident, if asked.since.is_some() { Vec::new() } else { unknown(&known) }, known.caveats))
+        };
+        let is_sure = |(accident, unknown, _): &Found| match accident {
             Some(it) => !it.is_cut && unknown.iter().all(|gap| gap.through < it.last.zxid),
             None => unknown.is_empty(),
         };
         let merge = |one: Found, other: Found| {
-            (
-                one.0.into_iter().chain(other.0).max_by_key(|it| (it.last.zxid, !it.is_cut)),
-                Stretch::common(&one.1, &other.1),
-            )
+            let rank = |it: &Accident| (it.last.zxid, !it.is_cut, it.selection.is_some());
+            (one.0.into_iter().chain(other.0).max_by_key(rank), Stretch::common(&one.1, &other.1), one.2)
         };
-        let found = self.gather(ask, is_sure, merge)?;
-        match &found.0 {
-            Some(accident) if !is_sure(&found) => Err(unreadable(format!(
-                "the history has a gap, so the last accident at {path} may be another one than that from zxid {0} on; to undo \
-                 that one, give --to 'before {0}'; nothing was changed",
-                accident.first
-            ))),
-            _ => Ok(found.0),
-        }
+        let found = self.gather(ask, |it| is_sure(it) && it.0.iter().all(|it| it.selection.is_some()), merge)?;
+        let path = self.options.client_path(&asked.path);
+        let why = match &found {
+            (Some(it), ..) if !is_sure(&found) => {
+                let command = it.selection.map(|set| set.command(self.options.client_path(&it.top)));
+                let advice = command.map(|it| format!("to undo that one, run `{it}`; ")).unwrap_or_default();
+                format!(
+                    "the history has a gap, so the last accident at {path} may be another one than that from zxid {} on; {advice}",
+                    it.first
+                )
+            }
+            (None, unknown, caveats) if !unknown.is_empty() || !caveats.is_empty() => {
+                let gaps = unknown.iter().map(|Stretch { after, through }| match *after {
+                    Zxid::ZERO => {
+                        format!("the changes up to zxid {through} are not known, since the history begins there; ")
+                    }
+                    _ => format!(
+                        "the changes after zxid {after} up to {through} are not known, since the history has a gap; "
+                    ),
+                });
+                let all =
+                    String::from_iter(gaps.chain(caveats.iter().map(|it| format!("{}; ", it.trim_end_matches('.')))));
+                format!(
+                    "no accident at {path} was found, but {all}another member (--admin) or a backup may know more; "
+                )
+            }
+            _ => return Ok(found.0),
+        };
+        Err(unreadable(why + "nothing was changed"))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::shell::failure::Outcome;
 use crate::shell::output::{Cell, Format, Style, note};
 use crate::shell::show::{difference, print_difference};
 
-/// How many paths are named for each reason.
+/// How many paths are named for each harmless reason.
 const NAMED_MAX: usize = 5;
 
 /// How many differences are shown before they are carried out.
@@ -38,21 +38,29 @@ pub(super) fn show(shell: &Shell, plan: &Plan, is_dry_run: bool) -> Outcome {
     if let more @ 1.. = plan.differences.len().saturating_sub(shown) {
         note(&format!("And {more} more; --dry-run shows all."));
     }
-    let mut by_reason = BTreeMap::<Reason, Vec<&str>>::new();
-    plan.left_out.iter().for_each(|(path, why)| by_reason.entry(*why).or_default().push(path));
-    for (why, paths) in by_reason {
-        for path in paths.iter().take(NAMED_MAX) {
-            note(&format!("Left out: {}: {}.", shell.options.client_path(path), why.text()));
-        }
-        if paths.len() > NAMED_MAX {
-            note(&format!("Left out for the same reason: {} more.", paths.len() - NAMED_MAX));
-        }
-    }
+    name_left_out(shell, plan.left_out.iter());
     plan.warnings.iter().for_each(|warning| note(warning));
     if plan.differences.is_empty() {
         note("There is nothing to change.");
     }
     Ok(())
+}
+
+/// What a command can overwrite is named with that command, by the caller.
+pub(super) fn name_left_out<'a>(shell: &Shell, left_out: impl Iterator<Item = (&'a String, &'a Reason)>) {
+    let mut by_reason = BTreeMap::<Reason, Vec<&str>>::new();
+    left_out
+        .filter(|(_, why)| !why.can_be_overwritten())
+        .for_each(|(path, why)| by_reason.entry(*why).or_default().push(path));
+    for (why, paths) in by_reason {
+        let named = if why.leaves_a_gap() { paths.len() } else { NAMED_MAX };
+        for path in paths.iter().take(named) {
+            note(&format!("Left out: {}: {}.", shell.options.client_path(path), why.text()));
+        }
+        if paths.len() > named {
+            note(&format!("Left out for the same reason: {} more.", paths.len() - named));
+        }
+    }
 }
 
 /// Without the hashes of passwords.

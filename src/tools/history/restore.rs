@@ -6,11 +6,12 @@ use std::rc::Rc;
 
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_history::answers::Znode;
-use ringkeeper_history::undo::{Plan, Subtree, is_system, plan, upwards};
+use ringkeeper_history::undo::{Plan, Reason, Subtree, is_system, plan, upwards};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::ErrorCode;
 
-use super::{apply, preview};
+use super::apply::{self, Conflicts};
+use super::preview;
 use crate::admin::{AdminPorts, Identity, check_same_ensemble, probing};
 use crate::operate::listed;
 use crate::shell::args::CommonFlags;
@@ -121,9 +122,21 @@ impl<'a> Target<'a> {
     pub fn read(&self) -> Outcome<Living> {
         // The member that told the past may be ahead of this one.
         self.client.sync("/").wait()?;
-        let options =
-            WalkOptions { depth: self.depth.map(|it| it as usize), data: true, acl: true, skips_system: true };
-        let (mut walk, mut living) = (Walk::new(&self.client, &self.path, options), Living::default());
+        let mut living = Living::default();
+        self.read_into(&mut living, &self.path, self.depth)?;
+        for parent in upwards(&self.path).skip(1) {
+            match self.client.stat(parent, false).wait() {
+                Err(Error::Refused(ErrorCode::NoNode)) => living.missing_parents.push(parent.to_owned()),
+                Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => break,
+                Err(error) => return Err(error).at(parent),
+            }
+        }
+        Ok(living)
+    }
+
+    pub fn read_into(&self, living: &mut Living, top: &str, depth: Option<u32>) -> Outcome {
+        let options = WalkOptions { depth: depth.map(|it| it as usize), data: true, acl: true, skips_system: true };
+        let mut walk = Walk::new(&self.client, top, options);
         for visit in walk.by_ref() {
             match visit {
                 Ok(Visit { path, data, acl, stat, .. }) => {
@@ -135,21 +148,19 @@ impl<'a> Target<'a> {
                 Err(failure) => return Err(failure),
             }
         }
-        living.hidden = walk.denied;
-        for parent in upwards(&self.path).skip(1) {
-            match self.client.stat(parent, false).wait() {
-                Err(Error::Refused(ErrorCode::NoNode)) => living.missing_parents.push(parent.to_owned()),
-                Ok(_) | Err(Error::Refused(ErrorCode::NoAuth)) => break,
-                Err(error) => return Err(error).at(parent),
-            }
-        }
-        Ok(living)
+        living.hidden.append(&mut walk.denied);
+        Ok(())
     }
 
     pub fn make_like(&self, then: Subtree<'_>, now: &Living) -> Outcome {
-        let shown = plan(then, now.subtree());
-        let shown = if self.only_missing { shown.only_missing() } else { shown };
-        self.check_parents(then, now)?;
+        let mut shown = plan(then, now.subtree());
+        if self.only_missing {
+            shown.name_recreated();
+        }
+        let mut shown = if self.only_missing { shown.only_missing() } else { shown };
+        if !then.znodes.is_empty() {
+            self.check_parents(&now.missing_parents, |parent| then.znodes.iter().any(|it| it.path == parent))?;
+        }
         preview::show(self.shell, &shown, self.shell.flags.dry_run)?;
         if !shown.differences.is_empty() {
             let steps = apply::steps(&self.client, &shown)?;
@@ -166,22 +177,26 @@ impl<'a> Target<'a> {
                     self.shell.options.client_path(&self.path)
                 )));
             }
-            apply::write(&self.client, &shown, steps, self.only_missing)?;
+            let conflicts = if self.only_missing { Conflicts::SkipExisting } else { Conflicts::Stop };
+            for path in apply::write(&self.client, &shown, steps, conflicts)? {
+                note(&format!("Left out: {path}: somebody else has just created it."));
+                shown.left_out.insert(path, Reason::Recreated);
+            }
             note(&format!("Done: {}.", shown.summary()));
         }
         check_whole(&shown)
     }
 
     /// A parent that is made up would have to be open to all.
-    fn check_parents(&self, then: Subtree<'_>, now: &Living) -> Outcome {
-        for parent in now.missing_parents.iter().filter(|_| !then.znodes.is_empty()) {
+    pub fn check_parents(&self, missing: &[String], is_known: impl Fn(&str) -> bool) -> Outcome {
+        for parent in missing {
             if within(&self.shell.options.server_path("/"), parent).is_none() {
                 return Err(Kind::NoNode.because(format!(
                     "the parent {parent} is gone, and lies above the path in --server; leave that out, and name {}; nothing was changed",
                     self.path
                 )));
             }
-            if !then.znodes.iter().any(|it| it.path == *parent) {
+            if !is_known(parent) {
                 return Err(Kind::NoNode.because(format!(
                     "the parent {parent} is gone, and you may not read what it was; create it first; nothing was changed"
                 )));
@@ -193,7 +208,7 @@ impl<'a> Target<'a> {
     }
 }
 
-fn check_whole(plan: &Plan) -> Outcome {
+pub(super) fn check_whole(plan: &Plan) -> Outcome {
     match plan.left_out.values().filter(|why| why.leaves_a_gap()).count() {
         0 => Ok(()),
         count => Err(Kind::Other.because(format!("{} could not be brought back [RK8023]", plural(count, "path")))),

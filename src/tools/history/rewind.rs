@@ -1,17 +1,19 @@
-//! `ringkeeper undo`: takes the old state from the history, and has `restore.rs` bring it back.
+//! `ringkeeper undo`: finds the accident for `take_back.rs`, or with `--to` the old state for `restore.rs`.
 
 use std::process::ExitCode;
 
 use clap::Args;
-use ringkeeper_history::answers::{Accident, Past, Znode};
+use ringkeeper_history::AccidentQuery;
+use ringkeeper_history::answers::{Accident, Group, Op, Past, Znode};
 use ringkeeper_history::moment::Moment;
-use ringkeeper_history::undo::{Node, Subtree, contradiction, plan};
-use ringkeeper_wire::base::Zxid;
+use ringkeeper_history::undo::{Force, Node, Subtree, contradiction, plan};
+use ringkeeper_wire::base::{SessionId, Zxid};
 
 use super::members::Members;
 use super::preview;
 use super::restore::{Target, check_path};
 use super::source::{Place, READING, Source, moment, note_caveats, point};
+use super::take_back::Undo;
 use crate::operate::with_progress;
 use crate::shell::context::Shell;
 use crate::shell::failure::{Kind, Outcome};
@@ -26,9 +28,29 @@ pub struct UndoArgs {
     /// The znode to revert, with all its descendants.
     path: String,
 
-    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo only the last deletion there, or the znode's last change].
+    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo only the last accident there].
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
+
+    /// Undo changes of this session only.
+    #[arg(long, value_name = "ID", value_parser = super::list::session, conflicts_with = "to")]
+    session: Option<SessionId>,
+
+    /// Undo all of the session's changes after this moment, instead of its last accident.
+    #[arg(long, value_name = "TIME", requires = "session", conflicts_with = "to")]
+    since: Option<String>,
+
+    /// Leave the session's changes after this moment.
+    #[arg(long, value_name = "TIME", requires = "since", conflicts_with = "to")]
+    until: Option<String>,
+
+    /// Undo changes of one kind only: delete, setData, setACL or create.
+    #[arg(long, value_parser = |name: &str| Op::parse(name).ok_or(format!("write {}", Op::NAMES)), conflicts_with = "to")]
+    op: Option<Op>,
+
+    /// Also replace what others have written since: to this znode, or to any.
+    #[arg(long, value_name = "ZNODE", require_equals = true, conflicts_with_all = ["to", "only_missing"])]
+    overwrite: Option<Option<String>>,
 
     /// Only create missing znodes; never change or delete any.
     #[arg(long)]
@@ -46,6 +68,17 @@ pub struct UndoArgs {
     place: Place,
 }
 
+impl UndoArgs {
+    fn force(&self, shell: &Shell) -> Outcome<Force> {
+        Ok(match &self.overwrite {
+            Some(Some(path)) => Force::Overwrite(Some(shell.options.server_path(&shell.path(path)?))),
+            Some(None) => Force::Overwrite(None),
+            None if self.only_missing => Force::OnlyMissing,
+            None => Force::Normal,
+        })
+    }
+}
+
 pub fn undo(args: &UndoArgs) -> ExitCode {
     args.place.run(args.yes, args.dry_run, |shell| rewind(shell, args))
 }
@@ -61,9 +94,12 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
     members.writer = Some(target.client.clone());
     let (to, accident) = match to {
         Some(to) => (to, None),
-        None => {
-            aim_at_accident(shell, &members, &mut target).map(|it| (Moment::Zxid(Zxid(it.first.0 - 1)), Some(it)))?
-        }
+        None => match aim_at_accident(shell, args, &members, &mut target)? {
+            accident @ Accident { selection: Some(selection), .. } => {
+                return Undo::read(&members, target, selection, args.force(shell)?)?.run(&accident);
+            }
+            accident => (aim_at_moment(args, &accident, &mut target)?, Some(accident)),
+        },
     };
     let mut then = with_progress(READING, || members.past(&target.path, to, target.depth))?;
     note(&format!("Back to {}, in {}:", point(&then), target.name(members.ensemble.get())));
@@ -100,33 +136,52 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
 }
 
 /// Narrows the target to what the last accident has touched, and tells of that.
-fn aim_at_accident(shell: &Shell, members: &Members, target: &mut Target<'_>) -> Outcome<Accident> {
-    let Some(accident) = with_progress(READING, || members.last_accident(&target.path, target.only_missing))? else {
-        let path = shell.options.client_path(&target.path);
-        return Err(Kind::NoNode.because(format!(
-            "the history has no deletion at or below {path}, and no other change of it to undo; `ringkeeper history -r` shows the \
-             changes, and --to takes a moment"
-        )));
+fn aim_at_accident(shell: &Shell, args: &UndoArgs, members: &Members, target: &mut Target<'_>) -> Outcome<Accident> {
+    let [since, until] = [&args.since, &args.until].map(|text| text.as_deref().map(moment).transpose());
+    let (session, op) = (args.session, args.op.or(args.only_missing.then_some(Op::Delete)));
+    let query = AccidentQuery { path: target.path.clone(), session, op, since: since?, until: until?, around: None };
+    let path = shell.options.client_path(&query.path);
+    let Some(accident) = with_progress(READING, || members.last_accident(&query))? else {
+        let none = match args.session.is_some() || args.op.is_some() {
+            true => format!("no such change at or below {path}"),
+            false => format!("no deletion at or below {path}, and no other change of it to undo"),
+        };
+        return Err(Kind::NoNode
+            .because(format!("the history has {none}; `ringkeeper history -r` shows the changes and their sessions")));
     };
-    let Accident { last, first, top, changes, deleted_before, .. } = &accident;
+    let Accident { last, first, top, changes, deleted_before, selection, .. } = &accident;
     check_path(top)?;
     target.path.clone_from(top);
     let top = shell.options.client_path(top);
-    let what = if last.op == "delete" {
-        target.only_missing = true;
-        format!("deleted {} at or below {top}", plural(*changes, "znode"))
-    } else {
-        target.depth = Some(0);
-        format!("changed {top} by {}", last.op)
+    let what = match selection.filter(|_| *changes > 1) {
+        Some(selection) => format!("{} at or below {top}", Group { selection, changes: *changes }.deed()),
+        None if last.op == "delete" => format!("deleted {} at or below {top}", plural(*changes, "znode")),
+        None => format!("changed {top} by {}", last.op),
     };
     note(&format!("Session {} {what}, {}, from zxid {first} on.", last.session, ago(last.time)));
-    if *deleted_before > 0 {
+    accident.notes_on_nearby(path).iter().for_each(|it| note(it));
+    if *deleted_before > accident.nearby.iter().map(|it| it.changes).sum() && query.since.is_none() {
         note(&format!(
             "warning: other sessions deleted {} just before that. To bring these back, too, give --to and --only-missing.",
             plural(*deleted_before, "znode")
         ));
     }
     Ok(accident)
+}
+
+/// Members of release 0.3.0 tell only of moments.
+fn aim_at_moment(args: &UndoArgs, accident: &Accident, target: &mut Target<'_>) -> Outcome<Moment> {
+    if args.session.is_some() || args.op.is_some() || args.overwrite.is_some() {
+        let why =
+            "--session, --op and --overwrite need a member of release 0.4.0 or later; nothing was changed [RK8020]";
+        return Err(Kind::Other.because(why));
+    }
+    note("warning: the members run an older release, so what others wrote during the accident does not come back.");
+    match accident.last.op == "delete" {
+        true => target.only_missing = true,
+        false => target.depth = Some(0),
+    }
+    Ok(Moment::Zxid(Zxid(accident.first.0 - 1)))
 }
 
 fn preview_only(shell: &Shell, args: &UndoArgs, files: &Source, path: &str, to: Option<Moment>) -> Outcome {

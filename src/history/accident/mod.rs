@@ -1,0 +1,178 @@
+//! The set of changes that `ringkeeper undo` takes back, and the changes nearby that it leaves out.
+
+mod guess;
+mod walk;
+
+use std::collections::BTreeMap;
+
+use guess::Guess;
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use walk::{Met, Walk};
+
+use crate::Source;
+use crate::access::{AccessFilter, Asker};
+use crate::answers::{Accident, Change, Group, Known, LastAccident, Op, Selection};
+use crate::bounds::is_within;
+use crate::error::{Error, Start};
+use crate::moment::Moment;
+use crate::timeline::Timeline;
+use crate::undo::upwards;
+
+/// Changes of one session that are closer than this belong together.
+const PAUSE_MS: i64 = 10_000;
+/// How far around an accident other changes are looked at.
+const NEARBY_MS: i64 = 600_000;
+const CHANGES_BEFORE_MAX: usize = 1_000_000;
+const RIVALS_MAX: usize = 3;
+
+#[derive(Clone, Debug, Default)]
+pub struct AccidentQuery {
+    pub path: String,
+    pub session: Option<SessionId>,
+    pub op: Option<Op>,
+    /// With a session: its changes after this moment and up to `until`, instead of a guess.
+    pub since: Option<Moment>,
+    pub until: Option<Moment>,
+    /// With a session: this transaction, and those that belong to it.
+    pub around: Option<Zxid>,
+}
+
+impl AccidentQuery {
+    fn admits(&self, session: SessionId, op: Op) -> bool {
+        self.session.is_none_or(|it| it == session) && self.op.is_none_or(|it| it == op)
+    }
+}
+
+impl Group {
+    fn ending_with(&Change { session, zxid, .. }: &Change, op: Op) -> Group {
+        Group { selection: Selection { session, op: Some(op), after: zxid, through: zxid }, changes: 0 }
+    }
+
+    fn add(&mut self, older: Zxid) {
+        (self.selection.after, self.changes) = (Zxid(older.0 - 1), self.changes + 1);
+    }
+}
+
+/// Makes `top` the nearest znode that also has `path` at or below it.
+fn widen(top: &mut String, path: &str) {
+    let length = upwards(top).find(|it| is_within(path, it)).map_or(1, str::len);
+    top.truncate(length);
+}
+
+impl Walk<'_> {
+    /// `is_all`: nothing happened before the history's beginning.
+    fn describe(&mut self, selection: Selection, is_all: bool) -> Result<Option<Accident>, Error> {
+        let (mut found, mut began, mut met_before) = (None::<Accident>, WallMs(0), 0);
+        // By kind, and by whether they come later. With the time of the oldest.
+        let mut nearby = BTreeMap::<(bool, Op), (Group, WallMs)>::new();
+        // The change that shows where the accident begins.
+        let mut before = None;
+        self.back(&mut |Met { change, op, .. }| {
+            if selection.has(change.session, change.zxid, op) {
+                let accident = found.get_or_insert_with(|| Accident::ending_with(change.clone()));
+                (accident.first, accident.changes, began) = (change.zxid, accident.changes + 1, change.time);
+                widen(&mut accident.top, &change.path);
+                return true;
+            }
+            if change.zxid <= selection.after {
+                let (Some(accident), earlier_ms) = (&mut found, began.0.saturating_sub(change.time.0)) else {
+                    return false;
+                };
+                let is_origin = op == Op::Create && change.path == accident.top;
+                before = before.or((earlier_ms > PAUSE_MS || is_origin).then_some(change.zxid));
+                accident.deleted_before += usize::from(before.is_none() && op == Op::Delete);
+                met_before += 1;
+                if earlier_ms > NEARBY_MS || met_before > CHANGES_BEFORE_MAX {
+                    return false;
+                }
+            }
+            if change.session == selection.session && (op != Op::Create || change.zxid > selection.after) {
+                let new = (Group::ending_with(&change, op), change.time);
+                let near = nearby.entry((change.zxid > selection.through, op)).or_insert(new);
+                *near = (if near.1.0.saturating_sub(change.time.0) > NEARBY_MS { new.0 } else { near.0 }, change.time);
+                near.0.add(change.zxid);
+            }
+            true
+        })?;
+        let Some(mut accident) = found else { return Ok(None) };
+        let gap = self.gaps.iter().map(|gap| gap.through).filter(|end| *end < accident.last.zxid).max();
+        let end = gap.or(Some(self.from).filter(|_| !is_all)).filter(|end| before <= Some(*end));
+        let is_one_write = accident.changes == 1 && selection.op != Some(Op::Delete);
+        accident.is_cut =
+            !is_one_write && end.is_some_and(|end| !self.was_reached_by(end, WallMs(began.0.saturating_sub(PAUSE_MS))));
+        nearby.retain(|_, (_, time)| time.0.saturating_sub(accident.last.time.0) <= NEARBY_MS);
+        accident.nearby = nearby.into_values().map(|(group, _)| group).collect();
+        accident.selection =
+            Some(Selection { after: Zxid(accident.first.0 - 1), through: accident.last.zxid, ..selection });
+        Ok(Some(accident))
+    }
+
+    /// Whether the state `zxid` was reached by this time.
+    fn was_reached_by(&self, zxid: Zxid, time: WallMs) -> bool {
+        self.timeline.head(zxid).is_some_and(|head| head.wall <= time)
+            || self.timeline.at_time(time, zxid).is_ok_and(|(found, _)| found.is_some())
+    }
+
+    fn guess(&mut self, query: &AccidentQuery, is_all: bool) -> Result<Option<Accident>, Error> {
+        let mut guess = Guess::new(query);
+        self.back(&mut |met| guess.take(met))?;
+        let alone = |(session, zxid): (_, Zxid)| {
+            (Selection { session, op: query.op, after: Zxid(zxid.0.saturating_sub(1)), through: zxid }, Vec::new())
+        };
+        let Some((selection, mut rivals)) = guess.finish().or(query.session.zip(query.around).map(alone)) else {
+            return Ok(None);
+        };
+        let mut accident = self.describe(selection, is_all)?;
+        rivals.sort_by_key(|it| std::cmp::Reverse(it.changes));
+        accident.iter_mut().for_each(|it| it.nearby.extend(rivals.iter().take(RIVALS_MAX)));
+        Ok(accident)
+    }
+
+    /// Errors: also if a part of the span is unknown.
+    fn named(&mut self, session: SessionId, since: Moment, query: &AccidentQuery) -> Result<Option<Accident>, Error> {
+        let timeline = self.timeline;
+        let through = query.until.map_or(Ok(timeline.source.through), |until| timeline.zxid_of(until))?;
+        let selection = Selection { session, op: query.op, after: timeline.zxid_of(since)?, through };
+        if selection.after < through {
+            timeline.scan((selection.after, through), crate::index::Key::subtree(self.path).as_deref(), &mut |_| ())?;
+        }
+        Ok(self.describe(selection, true)?.map(|it| Accident { is_cut: false, ..it }))
+    }
+}
+
+impl Timeline<'_> {
+    fn zxid_of(&self, asked: Moment) -> Result<Zxid, Error> {
+        let (from, why) = self.start()?;
+        match asked {
+            Moment::Zxid(zxid) if zxid >= from.0 => Ok(zxid.min(self.source.through)),
+            Moment::Time(time) if time >= from.1 => Ok(self.at_time(time, from.0)?.0.unwrap_or(from).0),
+            _ if from.0 == Zxid::ZERO => Ok(Zxid::ZERO),
+            _ => Err(Error::TooOld { asked, from, why }),
+        }
+    }
+}
+
+impl Source<'_> {
+    /// `asker`: `None` sees all.
+    pub fn last_accident(&self, query: &AccidentQuery, asker: Option<&dyn Asker>) -> Result<LastAccident, Error> {
+        let (path, timeline) = (&*query.path, self.timeline_for(&query.path)?);
+        let (from, why) = timeline.start()?;
+        let mut walk = Walk { timeline: &timeline, path, from: from.0, gaps: Vec::new() };
+        let mut accident = match query.session.zip(query.since) {
+            Some((session, since)) => walk.named(session, since, query)?,
+            None => walk.guess(query, why == Start::Created)?,
+        };
+        if let Some(Accident { last, .. }) = &mut accident {
+            let mut shown = vec![last.clone()];
+            asker.map_or(Ok(()), |asker| AccessFilter { timeline: &timeline, asker }.hide_changes(&mut shown, path))?;
+            self.name_writers(&mut shown);
+            *last = shown.pop().ok_or_else(|| Error::Hidden(path.to_owned()))?;
+        }
+        let forgets = self.bounds.forgotten.iter().any(|it| is_within(it, path));
+        let caveat = forgets.then(|| format!("ringkeeper.historyForget hides some of the changes below {path}."));
+        Ok(LastAccident {
+            accident,
+            known: Known { from: Some(from), caveats: Vec::from_iter(caveat), gaps: walk.gaps },
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! The changes of a subtree, newest first, without the coming and going of ephemeral znodes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use ringkeeper_wire::base::{SessionId, Zxid};
+use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn, TxnHeader};
+
+use super::NEARBY_MS;
+use crate::answers::{Change, Op, Stretch};
+use crate::bounds::is_within;
+use crate::error::Error;
+use crate::index::Key;
+use crate::timeline::{Piece, Timeline};
+use crate::writes::{Write, each_write};
+
+/// Only its creation shows that a deleted znode was ephemeral. That is looked for among so many earlier changes.
+const WINDOW_MAX: usize = 20_000;
+
+pub(super) struct Met {
+    pub change: Change,
+    pub op: Op,
+    /// Stands for the path in tables.
+    pub hash: u64,
+    /// Whether it is one of the first writes to its znode, as an undo makes them.
+    pub is_early: bool,
+    is_ephemeral: bool,
+}
+
+impl Met {
+    fn of(write: &Write<'_>, header: &TxnHeader) -> Option<Met> {
+        Some(Met {
+            op: write.client_op().filter(|_| header.session != SessionId::NONE)?,
+            change: write.change(header),
+            hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(write.path),
+            is_early: matches!(write.txn, Txn::SetData { version: 1, .. } | Txn::SetAcl { version: 1 | 2, .. }),
+            is_ephemeral: matches!(write.txn, Txn::Create { kind: CreateKind::Plain { ephemeral: true, .. }, .. }),
+        })
+    }
+}
+
+/// Holds changes back until it is known whether the newest deletes an ephemeral znode.
+#[derive(Default)]
+struct Window {
+    held: VecDeque<Met>,
+    released: usize,
+    /// The deletions whose creation was not met yet, each with its number.
+    doubted: BTreeMap<u64, usize>,
+}
+
+impl Window {
+    fn push(&mut self, met: Met) {
+        if met.op == Op::Delete {
+            self.doubted.insert(met.hash, self.released + self.held.len());
+        } else if met.op == Op::Create
+            && let Some(number) = self.doubted.remove(&met.hash)
+        {
+            self.held[number - self.released].is_ephemeral = met.is_ephemeral;
+        }
+        self.held.push_back(met);
+    }
+
+    fn pop(&mut self) -> Option<Met> {
+        let (newest, oldest) = (self.held.front()?, self.held.back()?);
+        if self.doubted.get(&newest.hash) == Some(&self.released) {
+            if self.held.len() < WINDOW_MAX && newest.change.time.0.saturating_sub(oldest.change.time.0) < NEARBY_MS {
+                return None;
+            }
+            self.doubted.remove(&newest.hash);
+        }
+        self.released += 1;
+        self.held.pop_front()
+    }
+}
+
+pub(super) struct Walk<'a> {
+    pub timeline: &'a Timeline<'a>,
+    pub path: &'a str,
+    pub from: Zxid,
+    /// Those that were met.
+    pub gaps: Vec<Stretch>,
+}
+
+impl Walk<'_> {
+    pub fn back(&mut self, goes_on: &mut dyn FnMut(Met) -> bool) -> Result<(), Error> {
+        let (timeline, keys, mut window) = (self.timeline, Key::subtree(self.path), Window::default());
+        let (through, mut show) = (timeline.source.through, |met: Met| met.is_ephemeral || goes_on(met));
+        for at in timeline.covering(self.from, through).rev() {
+            for piece in timeline.pieces(at, self.from, through, keys.as_deref())?.into_iter().rev() {
+                for met in self.read(piece)?.into_iter().rev() {
+                    window.push(met);
+                    if !std::iter::from_fn(|| window.pop()).all(&mut show) {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        window.held.into_iter().all(show);
+        Ok(())
+    }
+
+    fn read(&mut self, piece: Piece<'_>) -> Result<Vec<Met>, Error> {
+        let (source, mut found) = (self.timeline.source, Vec::new());
+        let asked = Stretch { after: self.from, through: source.through };
+        let read = match piece {
+            Piece::Gap(gap) => Err(Error::Damaged(gap)),
+            Piece::Block(segment, block) => self.timeline.read(segment, block, &mut |Entry { header, txn, .. }| {
+                each_write(txn, &mut |write| {
+                    if is_within(write.path, self.path)
+                        && !source.bounds.forgets(write.path)
+                        && asked.contains(header.zxid)
+                    {
+                        found.extend(Met::of(&write, header));
+                    }
+                });
+            }),
+        };
+        match read {
+            Err(Error::Damaged(gap)) if self.gaps.contains(&(&gap).into()) => {}
+            Err(Error::Damaged(gap)) => self.gaps.push((&gap).into()),
+            read => read?,
+        }
+        Ok(found)
+    }
+}

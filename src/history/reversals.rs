@@ -1,0 +1,208 @@
+//! What a set of changes has destroyed. A replay shows each znode to the [`Recorder`] just before the set changes it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringkeeper_wire::base::{Perms, Zxid, path};
+use ringkeeper_wire::codec::txn::{CreateKind, Txn};
+
+use crate::Source;
+use crate::access::{AccessFilter, Asker};
+use crate::answers::{Known, Op, Reversals, Selection, Stretch, Znode};
+use crate::error::Error;
+use crate::replay::{Scope, weight};
+use crate::undo::{Fate, Node, Reversal, Versions};
+use crate::writes::Write;
+
+pub(crate) struct Recorded {
+    pub reversal: Reversal,
+    /// Whether every ACL that guarded a part of it allows the asker these.
+    pub reads: bool,
+    pub admins: bool,
+    /// The oldest and the newest state that it was taken from.
+    pub moments: [Zxid; 2],
+    pub is_parent: bool,
+    /// Whether the znode that it was last taken from is deleted.
+    is_gone: bool,
+    /// A container has taken the place of a persistent znode.
+    is_container_now: bool,
+}
+
+impl Recorded {
+    fn weight(&self) -> usize {
+        let Znode { path, value, acl, .. } = &self.reversal.znode;
+        weight(path, value.as_deref(), acl)
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Recorder<'a> {
+    pub asker: Option<&'a dyn Asker>,
+    pub recorded: BTreeMap<String, Recorded>,
+    pub bytes: usize,
+}
+
+impl Recorder<'_> {
+    /// `op`: what the transaction `zxid` is about to do to `znode`, or that it has created it. `None`: it is a parent.
+    pub fn record(&mut self, znode: Znode, op: Option<Op>, zxid: Zxid) {
+        let may = |permission| self.asker.is_none_or(|asker| asker.may(&znode.acl, permission));
+        let (reads, admins, moment) = (may(Perms::READ), may(Perms::ADMIN), Zxid(zxid.0 - 1));
+        let earlier = self.recorded.get(&znode.path).map(|it| &it.reversal.znode);
+        if znode.is_ephemeral() && (op == Some(Op::Create) || earlier.is_some_and(|it| !it.is_ephemeral())) {
+            return;
+        }
+        self.bytes -= earlier.map_or(0, |it| weight(&it.path, it.value.as_deref(), &it.acl));
+        let it = self.recorded.entry(znode.path.clone()).or_insert_with(|| Recorded {
+            reversal: znode.clone().into(),
+            reads,
+            admins,
+            moments: [moment; 2],
+            is_parent: false,
+            is_gone: false,
+            is_container_now: false,
+        });
+        (it.reads, it.admins, it.moments[1]) = (it.reads && reads, it.admins && admins, moment);
+        it.is_parent |= op.is_none();
+        if it.reversal.znode.is_ephemeral() && it.reversal.left.czxid != znode.stat.czxid {
+            (it.reversal, it.is_gone) = (znode.clone().into(), false);
+        }
+        if let Some(op) = op {
+            it.reversal.extend(znode, op, zxid);
+            it.is_gone = op == Op::Delete;
+            it.is_container_now &= !it.is_gone;
+        }
+        self.bytes += it.weight();
+    }
+
+    /// A write that is not of the set.
+    pub fn observe(&mut self, &Write { path, txn }: &Write<'_>, zxid: Zxid) {
+        let Some(it) = self.recorded.get_mut(path) else { return };
+        self.bytes -= it.weight();
+        let Reversal { znode, fate, restored, .. } = &mut it.reversal;
+        let is_followed = *fate == Fate::Parent && !it.is_gone;
+        match txn {
+            Txn::Delete { .. } => (it.is_gone, it.is_container_now) = (true, false),
+            Txn::Create { data, kind, .. } => {
+                *restored = (znode.stat.data_length > 0 && data.as_deref() == znode.value.as_deref()).then_some(zxid);
+                it.is_container_now = *kind == CreateKind::Container && znode.stored_owner == 0;
+            }
+            Txn::SetData { data, .. } if is_followed => {
+                znode.value = data.as_deref().map(Bytes::copy_from_slice);
+                znode.stat.data_length = data.as_ref().map_or(0, |it| it.len() as i32);
+            }
+            Txn::SetAcl { acl, .. } if is_followed => {
+                znode.acl = acl.to_vec();
+                it.reads &= self.asker.is_none_or(|asker| asker.may(acl, Perms::READ));
+                it.admins &= self.asker.is_none_or(|asker| asker.may(acl, Perms::ADMIN));
+            }
+            _ => {}
+        }
+        self.bytes += it.weight();
+    }
+
+    pub fn forget(&mut self, path: &str) {
+        self.bytes -= self.recorded.remove(path).map_or(0, |it| it.weight());
+    }
+}
+
+impl Reversal {
+    /// The set goes on with `op` on `now`.
+    fn extend(&mut self, now: Znode, op: Op, zxid: Zxid) {
+        let mut left = Versions::from(&now.stat);
+        let (is_first, is_own) = (self.span.through == Zxid::ZERO, self.fate == Fate::Created && self.left == left);
+        match op {
+            Op::Create if self.is_deleted() => {}
+            Op::Create => *self = Reversal { fate: Fate::Created, span: self.span, ..now.into() },
+            Op::Delete if is_own => self.fate = Fate::Parent,
+            _ if is_own => {}
+            _ => {
+                self.absorb(now);
+                self.has_lost_value |= op != Op::SetAcl;
+                self.has_lost_acl |= op != Op::SetData;
+                if !self.is_deleted() {
+                    self.fate = if op == Op::Delete { Fate::Deleted } else { Fate::Changed };
+                }
+            }
+        }
+        match op {
+            Op::SetData => left.mzxid = zxid,
+            Op::SetAcl => left.aversion = left.aversion.wrapping_add(1),
+            Op::Create | Op::Delete => {}
+        }
+        self.left = left;
+        self.span.after = if is_first { Zxid(zxid.0 - 1) } else { self.span.after };
+        self.span.through = if self.fate == Fate::DeletedTwice { self.span.through } else { zxid };
+    }
+
+    /// Takes over what others have written since the set's last change.
+    fn absorb(&mut self, now: Znode) {
+        if self.fate == Fate::Parent && self.left.czxid == now.stat.czxid {
+            self.znode = now;
+            return;
+        }
+        let (keeps_value, keeps_acl) = self.replaces(&now);
+        if !keeps_value {
+            if self.is_deleted() && self.misses_value(&now) {
+                self.fate = Fate::DeletedTwice;
+            }
+            (self.znode.value, self.znode.stat) = (now.value, now.stat);
+        }
+        if !keeps_acl {
+            self.znode.acl = now.acl;
+        }
+    }
+}
+
+/// How many containers are named.
+const CONTAINERS_NAMED: usize = 5;
+
+impl Source<'_> {
+    /// Gives `take` the reversals at or below `top`, sorted by path, page by page. `asker`: `None` sees all.
+    pub fn reversals(
+        &self,
+        top: &str,
+        selection: Selection,
+        asker: Option<&dyn Asker>,
+        take: &mut dyn FnMut(Vec<Reversal>) -> Result<(), Error>,
+    ) -> Result<Reversals, Error> {
+        let timeline = self.timeline_for(top)?;
+        let (from, why) = timeline.start()?;
+        if selection.after < from.0 {
+            return Err(Error::TooOld { asked: crate::moment::Moment::Zxid(selection.after), from, why });
+        }
+        if selection.after.max(selection.through) > self.through {
+            return Err(Error::TooNew { newest: self.through });
+        }
+        let (zxid, time) = timeline.at_zxid(selection.after, from.0)?.unwrap_or(from);
+        let (mut next, mut closed, mut hidden, mut caveats) =
+            (Some(top.to_owned()), BTreeSet::new(), Vec::new(), Vec::new());
+        while let Some(first) = next {
+            let scope = Scope { top, depth: u32::MAX, bytes_max: self.answer_bytes_max, from: Some(&first) };
+            let mut page;
+            (page, next) = timeline.record(scope, Selection { after: zxid, ..selection }, asker)?;
+            page.retain(|it| !self.bounds.forgets(&it.reversal.znode.path));
+            if let Some(asker) = asker {
+                hidden.extend(AccessFilter { timeline: &timeline, asker }.hide_recorded(
+                    &mut page,
+                    top,
+                    &mut closed,
+                )?);
+            }
+            if hidden.iter().any(|path| path == top) {
+                return Err(Error::Hidden(top.to_owned()));
+            }
+            for Recorded { reversal: Reversal { znode: Znode { path, .. }, .. }, is_container_now, .. } in &page {
+                let forgotten = self.bounds.forgotten.iter().filter(|it| path::parent(it) == Some(path));
+                hidden.extend(forgotten.cloned());
+                if *is_container_now && caveats.len() < CONTAINERS_NAMED {
+                    caveats.push(format!(
+                        "{path} was created again as a container, and stays one: it is deleted with its last child."
+                    ));
+                }
+            }
+            take(page.into_iter().map(|it| it.reversal).collect())?;
+        }
+        let gaps = timeline.skipped().filter(|gap| gap.through >= zxid).map(|gap| Stretch::from(&gap)).collect();
+        Ok(Reversals { zxid, time, reversals: Vec::new(), hidden, known: Known { from: Some(from), caveats, gaps } })
+    }
+}

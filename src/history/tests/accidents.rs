@@ -1,0 +1,316 @@
+//! Accidents beside a running application. The oracle is a map of what each znode should be, kept while the story runs.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_wire::base::{SplitMix64, path};
+
+use super::*;
+use crate::answers::{Op, Selection};
+use crate::records::Record;
+use crate::undo::{self, Force, Plan, Step};
+
+const OWNER: SessionId = SessionId(1);
+const CULPRIT: SessionId = SessionId(2);
+const APPLICATION: SessionId = SessionId(3);
+const CONSUMER: SessionId = SessionId(4);
+const OPERATOR: SessionId = SessionId(5);
+
+/// A value, and an index into [`list`]. A higher index allows more.
+type Content = (Vec<u8>, usize);
+const OPEN: usize = 2;
+
+fn list(openness: usize) -> Vec<Acl> {
+    let readers = Acl { perms: Perms::READ, id: Id::new("world", "anyone") };
+    [closed(), [closed(), vec![readers]].concat(), OPEN_ACL.to_vec()][openness].clone()
+}
+
+struct Story {
+    server: Server,
+    rng: SplitMix64,
+    living: BTreeMap<String, Content>,
+    /// What the culprit has destroyed, as it was just then.
+    lost: BTreeMap<String, Content>,
+    /// The lost paths that a bystander has given a value since.
+    rewritten: BTreeSet<String>,
+    log: Vec<String>,
+}
+
+impl Story {
+    fn write(&mut self, session: SessionId, txn: Txn<'_>) {
+        self.server.write_as(session, self.rng.below(40) as i64, txn);
+        if self.rng.chance(10) {
+            self.server.snapshot();
+        }
+    }
+
+    fn fresh_value(&self) -> Vec<u8> {
+        self.server.zxid.to_string().into_bytes()
+    }
+
+    fn create(&mut self, session: SessionId, path: &str, (value, openness): Content, ephemeral: bool) {
+        self.log.push(format!("{session} creates {path} {value:?} {openness}"));
+        self.living.insert(path.to_owned(), (value.clone(), openness));
+        let (kind, acl) = (CreateKind::Plain { two: false, ephemeral }, list(openness).into());
+        self.write(
+            session,
+            Txn::Create { kind, path: path.into(), data: Some(value.into()), acl, parent_cversion: -1 },
+        );
+    }
+
+    fn set(&mut self, session: SessionId, path: &str, value: Vec<u8>) {
+        self.log.push(format!("{session} sets {path} {value:?}"));
+        self.living.get_mut(path).unwrap().0.clone_from(&value);
+        let version = self.server.tree.get(path).unwrap().stat().version + 1;
+        self.write(session, Txn::SetData { path: path.into(), data: Some(value.into()), version });
+    }
+
+    fn set_acl(&mut self, session: SessionId, path: &str, acl: Vec<Acl>) {
+        // An undo passes through lists of its own.
+        let openness = (0..=OPEN).find(|it| list(*it) == acl).unwrap_or(usize::MAX);
+        self.log.push(format!("{session} sets the ACL of {path} to {openness}"));
+        self.living.get_mut(path).unwrap().1 = openness;
+        let version = self.server.tree.get(path).unwrap().stat().aversion + 1;
+        self.write(session, Txn::SetAcl { path: path.into(), acl: acl.into(), version });
+    }
+
+    fn delete(&mut self, session: SessionId, path: &str) {
+        self.log.push(format!("{session} deletes {path}"));
+        self.living.remove(path);
+        self.write(session, Txn::Delete { path: path.into(), container: false });
+    }
+
+    /// As recipes do it: empty, and open to all.
+    fn ensure(&mut self, session: SessionId, path: &str) {
+        if path != "/" && !self.living.contains_key(path) {
+            self.ensure(session, path::parent(path).unwrap());
+            self.create(session, path, (Vec::new(), OPEN), false);
+        }
+    }
+
+    fn lock(&mut self, session: SessionId, parent: &str) {
+        self.ensure(session, parent);
+        let lock = format!("{parent}/lock");
+        self.create(session, &lock, (Vec::new(), OPEN), true);
+        self.delete(session, &lock);
+    }
+
+    fn work(&mut self, folders: &[String], may_rewrite: bool) {
+        let folder = self.rng.pick(folders).clone();
+        let is_lost = self.lost.contains_key(&folder);
+        match self.rng.below(6) {
+            0 => self.lock(APPLICATION, &folder),
+            1 => {
+                self.ensure(APPLICATION, &folder);
+                let job = (self.fresh_value(), self.rng.below(3) as usize);
+                self.create(APPLICATION, &format!("{folder}/job-{:010}", self.server.zxid), job, false);
+            }
+            2 => {
+                if let Some(job) = self.living.keys().find(|it| it.contains("job-")).cloned() {
+                    self.delete(CONSUMER, &job);
+                }
+            }
+            3 if !is_lost && self.living.contains_key(&folder) && self.rng.chance(300) => {
+                self.set_acl(SessionId(100 + self.server.zxid), &folder, list(0));
+            }
+            _ if !is_lost || may_rewrite => {
+                self.ensure(APPLICATION, &folder);
+                self.set(APPLICATION, &folder, self.fresh_value());
+                self.rewritten.extend(is_lost.then_some(folder));
+            }
+            _ => {}
+        }
+    }
+
+    fn accident(&mut self, op: Op, top: &str, folders: &[String]) {
+        let (busyness, takes_locks) = (self.rng.below(400), self.rng.chance(300));
+        loop {
+            let mut left = self.living.iter().filter(|(it, _)| *it == top || it.starts_with(&format!("{top}/")));
+            let next =
+                if op == Op::Delete { left.next_back() } else { left.find(|(it, _)| !self.lost.contains_key(*it)) };
+            let Some((path, content)) = next.map(|(path, content)| (path.clone(), content.clone())) else { return };
+            self.lost.entry(path.clone()).or_insert(content);
+            if takes_locks {
+                self.lock(CULPRIT, &path);
+            }
+            match op {
+                Op::Delete => self.delete(CULPRIT, &path),
+                Op::SetData => self.set(CULPRIT, &path, b"wrong".to_vec()),
+                _ => self.set_acl(CULPRIT, &path, list(OPEN)),
+            }
+            while self.living.contains_key(top) && self.rng.chance(busyness) {
+                self.work(folders, op != Op::Delete);
+            }
+        }
+    }
+
+    /// The tree after an undo, and the paths that it must name.
+    fn oracle(&self, op: Op) -> (BTreeMap<String, Content>, BTreeSet<String>) {
+        let (mut tree, mut named) = (self.living.clone(), BTreeSet::new());
+        for (path, (value, openness)) in &self.lost {
+            if op != Op::Delete && !tree.contains_key(path) {
+                named.insert(path.clone());
+                continue;
+            }
+            let content = tree.entry(path.clone()).or_default();
+            if op != Op::SetData {
+                content.1 = *openness;
+            }
+            if op != Op::SetAcl && self.rewritten.contains(path) {
+                named.insert(path.clone());
+            } else if op != Op::SetAcl {
+                content.0.clone_from(value);
+            }
+        }
+        (tree, named)
+    }
+
+    fn carry_out(&mut self, plan: &Plan) {
+        for step in plan.steps() {
+            match step {
+                Step::Create { path, value, acl, .. } => {
+                    let openness = (0..=OPEN).find(|it| list(*it) == acl).unwrap();
+                    self.create(OPERATOR, &path, (value.unwrap().into(), openness), false);
+                }
+                Step::Set { path, value, .. } => self.set(OPERATOR, &path, value.unwrap().into()),
+                Step::SetAcl { path, acl, .. } => self.set_acl(OPERATOR, &path, acl),
+                Step::Delete { path, .. } => self.delete(OPERATOR, &path),
+            }
+        }
+    }
+}
+
+type Planner = fn(&Source<'_>, &str, Selection, &Force) -> Plan;
+
+fn inverse(source: &Source<'_>, top: &str, selection: Selection, force: &Force) -> Plan {
+    let mut all = Vec::new();
+    let rest = source.reversals(top, selection, None, &mut |page| {
+        for record in page.into_iter().map(Record::Reversal) {
+            let mut bytes = Vec::new();
+            record.put(&mut bytes);
+            let Ok(Record::Reversal(read)) = Record::decode(&bytes[4..]) else { panic!("{record:?}") };
+            all.push(read);
+        }
+        Ok(())
+    });
+    undo::reverse(&all, &rest.unwrap().hidden, (&state(source, top, source.through)).into(), force)
+}
+
+/// How release 0.3.0 undoes a deletion.
+fn one_moment(source: &Source<'_>, top: &str, selection: Selection, _: &Force) -> Plan {
+    undo::plan(&state(source, top, selection.after), &state(source, top, source.through)).only_missing()
+}
+
+fn state(source: &Source<'_>, top: &str, zxid: Zxid) -> answers::Past {
+    Source { answer_bytes_max: usize::MAX, ..*source }.past(top, Moment::Zxid(zxid), None, None).unwrap()
+}
+
+fn story(seed: u64) -> Story {
+    let (living, lost, rewritten, log) = Default::default();
+    Story { server: Server::new(), rng: SplitMix64(seed), living, lost, rewritten, log }
+}
+
+fn run(seed: u64, op: Op, planner: Planner) -> Result<(), String> {
+    let mut s = story(seed);
+    let mut folders = Vec::from(["/app", "/app/a", "/app/a/b", "/app/a/c", "/app/d"].map(String::from));
+    (0..s.rng.below(8)).for_each(|number| folders.push(format!("{}/n{number}", s.rng.pick(&folders))));
+    for folder in &folders {
+        let content = (if s.rng.chance(200) { Vec::new() } else { s.fresh_value() }, s.rng.below(3) as usize);
+        s.create(OWNER, folder, content, false);
+    }
+    // A later write to the path in question would be the last accident, so those stories name the session.
+    let names_session = s.rng.chance(400);
+    let folders = &folders[usize::from(!names_session)..];
+    (0..s.rng.below(8)).for_each(|_| s.work(folders, true));
+    let top = if s.rng.chance(500) && (op != Op::SetData || names_session) { "/app/a" } else { "/app" };
+    let since = Some(zxid(s.server.zxid)).filter(|_| names_session && s.rng.chance(500));
+    s.accident(op, top, folders);
+    (0..s.rng.below(10)).for_each(|_| s.work(folders, true));
+
+    let (due, page_bytes) = (s.oracle(op), 1500 << s.rng.below(6));
+    let source = Source { answer_bytes_max: page_bytes, ..s.server.source() };
+    let query = AccidentQuery { session: names_session.then_some(CULPRIT), since, ..at("/app") };
+    let accident = source.last_accident(&query, None).unwrap().accident.unwrap();
+    let plan = planner(&source, &accident.top, accident.selection.unwrap(), &Force::Normal);
+    s.carry_out(&plan);
+    let named = BTreeSet::from_iter(plan.left_out.iter().filter(|it| it.1.leaves_a_gap()).map(|it| it.0.clone()));
+    if (&s.living, &named) != (&due.0, &due.1) {
+        return Err(format!(
+            "seed {seed}:\n{}\n{accident:?}\nfound {:?} {named:?}\ndue  {due:?}",
+            s.log.join("\n"),
+            s.living
+        ));
+    }
+    // The suggested command overwrites its znode, and no other.
+    if let Some(path) = named.first() {
+        let plan =
+            planner(&s.server.source(), path, accident.selection.unwrap(), &Force::Overwrite(Some(path.clone())));
+        s.carry_out(&plan);
+        assert_eq!((plan.differences.len(), &s.living[path].0), (1, &s.lost[path].0), "seed {seed}");
+    }
+    Ok(())
+}
+
+fn run_all(seeds: std::ops::Range<u64>) {
+    for seed in seeds {
+        let op = [Op::Delete, Op::Delete, Op::SetData, Op::SetAcl][seed as usize % 4];
+        run(seed, op, inverse).unwrap_or_else(|why| panic!("{why}"));
+    }
+}
+
+#[test]
+fn an_undo_takes_back_the_accident_and_keeps_the_work_of_others() {
+    run_all(0..1000);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn so_it_does_in_100_000_stories() {
+    run_all(0..100_000);
+}
+
+#[test]
+fn the_oracle_objects_to_a_return_to_one_moment() {
+    let wrong = (0..100).filter(|seed| run(*seed, Op::Delete, one_moment).is_err()).count();
+    assert!((30..100).contains(&wrong), "{wrong}");
+}
+
+#[test]
+fn a_pause_is_reported_and_a_second_undo_does_not_undo_the_first() {
+    let mut s = story(1);
+    ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), 0), false));
+    s.delete(CULPRIT, "/app/a");
+    s.server.time += 11_000;
+    ["/app/b", "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
+    s.lock(APPLICATION, "/app");
+    for differences in [2, 0] {
+        s.server.time += 3_600_000;
+        let accident = s.server.source().last_accident(&at("/app"), None).unwrap().accident.unwrap();
+        let note = "deleted 1 znode before that. To undo that: ringkeeper undo /app --session 0x2 --op delete --since 0x3 --until 0x4";
+        assert!(accident.notes_on_nearby("/app")[0].ends_with(note), "{accident:?}");
+        let plan = inverse(&s.server.source(), "/app", accident.selection.unwrap(), &Force::Normal);
+        assert_eq!(plan.differences.len(), differences);
+        s.carry_out(&plan);
+    }
+}
+
+#[test]
+fn a_named_span_takes_creations_back_and_shows_nothing_that_an_acl_hid() {
+    let mut s = story(1);
+    for (path, openness) in [("/app", OPEN), ("/app/key", 0), ("/app/key/name", OPEN)] {
+        s.create(OWNER, path, (b"secret".to_vec(), openness), false);
+    }
+    let before = s.living.clone();
+    s.set(CULPRIT, "/app/key", b"public".to_vec());
+    s.set_acl(CULPRIT, "/app/key", list(OPEN));
+    ["/app/key/name", "/app/key"].iter().for_each(|it| s.delete(CULPRIT, it));
+    s.ensure(CULPRIT, "/app/key/new/newer");
+    let (set, mut shown) =
+        (Selection { session: CULPRIT, op: None, after: Zxid(3), through: Zxid(s.server.zxid) }, Vec::new());
+    let rest = s.server.source().reversals("/app", set, Some(&s.server), &mut |page| {
+        shown.extend(page.into_iter().map(|it| it.znode.path));
+        Ok(())
+    });
+    assert_eq!([shown, rest.unwrap().hidden], [["/app"], ["/app/key"]]);
+    s.carry_out(&inverse(&s.server.source(), "/app", set, &Force::Normal));
+    assert_eq!(s.living, before);
+}

@@ -1,0 +1,226 @@
+//! The inverse of a set of changes, znode by znode. What others have done stays, unless it leaves a znode more open.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringkeeper_wire::base::{Stat, Zxid, path};
+
+use super::steps::{grants_more, has_other_readers};
+use super::{
+    ByPath, Difference, Plan, Reason, Subtree, acl_of, is_ephemeral, is_redacted, is_same_acl, is_system, upwards,
+    warnings,
+};
+use crate::answers::{Stretch, Znode};
+
+/// What the set has done to a znode.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// Nothing. It comes back only if a znode below it needs it.
+    Parent,
+    Changed,
+    Deleted,
+    /// Somebody gave a namesake another value, and the set deleted that, too. Only the later value comes back.
+    DeletedTwice,
+    Created,
+}
+
+/// Tells whether a znode was replaced or written since.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Versions {
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
+    pub aversion: i32,
+}
+
+impl From<&Stat> for Versions {
+    fn from(&Stat { czxid, mzxid, aversion, .. }: &Stat) -> Versions {
+        Versions { czxid, mzxid, aversion }
+    }
+}
+
+#[derive(Clone, PartialEq, Debug)]
+pub struct Reversal {
+    /// The znode as it would be without the set.
+    pub znode: Znode,
+    pub fate: Fate,
+    pub has_lost_value: bool,
+    pub has_lost_acl: bool,
+    /// What the set has left.
+    pub left: Versions,
+    /// The czxid of a namesake that was given the lost value, as by an interrupted undo.
+    pub restored: Option<Zxid>,
+    /// The transactions whose undo brings back this znode's first value.
+    pub span: Stretch,
+}
+
+/// Recipes create missing parents without a value.
+fn is_blank(znode: &Znode) -> bool {
+    znode.stat.version == 0 && znode.stat.data_length == 0
+}
+
+/// Whether `now` is a namesake of `then` that lacks its value, or is more open.
+pub(super) fn is_poor_namesake(now: &Znode, then: &Znode) -> bool {
+    now.stat.czxid != then.stat.czxid
+        && (is_blank(now) && then.stat.data_length > 0
+            || !is_same_acl(now, then) && grants_more(&acl_of(now), &acl_of(then)))
+}
+
+impl Reversal {
+    pub(crate) fn is_deleted(&self) -> bool {
+        matches!(self.fate, Fate::Deleted | Fate::DeletedTwice)
+    }
+
+    /// Whether the value and the ACL of `now` give way to those of `self.znode`.
+    pub(crate) fn replaces(&self, now: &Znode) -> (bool, bool) {
+        let (old, new, is_same) = (acl_of(&self.znode), acl_of(now), now.stat.czxid == self.left.czxid);
+        let is_placeholder = !is_same && is_blank(now) && (self.is_deleted() || self.fate == Fate::Parent);
+        let value = is_placeholder || self.has_lost_value && is_same && now.stat.mzxid == self.left.mzxid;
+        if is_same_acl(&self.znode, now) {
+            return (value, false);
+        }
+        let is_untouched =
+            if is_same { now.stat.aversion == self.left.aversion } else { is_placeholder && now.stat.aversion == 0 };
+        // No value is ever given readers that its writer did not allow.
+        let would_expose = !value && !is_same && now.value != self.znode.value && has_other_readers(&old, &new);
+        let acl = (self.has_lost_acl || is_placeholder) && (is_untouched || grants_more(&new, &old) && !would_expose);
+        (value && (acl || !has_other_readers(&new, &old)), acl)
+    }
+
+    /// Whether `now` lacks the lost value, and has never had it back.
+    pub(crate) fn misses_value(&self, now: &Znode) -> bool {
+        self.has_lost_value && now.value != self.znode.value && self.restored != Some(now.stat.czxid)
+    }
+}
+
+/// What an undo may do to the znodes that exist.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Force {
+    OnlyMissing,
+    Normal,
+    /// Also replaces what others have written to this znode; `None`: to any.
+    Overwrite(Option<String>),
+}
+
+struct Planner<'a> {
+    plan: Plan,
+    force: &'a Force,
+    /// Nothing below these can come back.
+    closed: BTreeSet<&'a str>,
+}
+
+impl<'a> Planner<'a> {
+    fn overwrites(&self, it: &Reversal) -> bool {
+        it.fate != Fate::Parent
+            && matches!(self.force, Force::Overwrite(only) if only.as_ref().is_none_or(|path| *path == it.znode.path))
+    }
+
+    fn brings_back(&self, it: &Reversal) -> bool {
+        !is_ephemeral(&it.znode) && (it.is_deleted() || it.fate == Fate::Changed && self.overwrites(it))
+    }
+
+    fn leave(&mut self, it: &Reversal, why: Reason) {
+        self.plan.left_out.insert(it.znode.path.clone(), why);
+    }
+
+    fn close(&mut self, it: &'a Reversal, why: Reason) {
+        self.leave(it, why);
+        self.closed.insert(&it.znode.path);
+    }
+
+    fn missing(&mut self, it: &'a Reversal, is_needed: bool) {
+        match it.fate {
+            _ if is_needed && is_redacted(&it.znode.acl) => self.close(it, Reason::HiddenAcl),
+            _ if is_needed => self.plan.differences.push(Difference::Create(it.znode.clone())),
+            Fate::Deleted | Fate::DeletedTwice => self.leave(it, Reason::WasEphemeral),
+            Fate::Changed if !is_ephemeral(&it.znode) => self.leave(it, Reason::DeletedSince),
+            _ => {}
+        }
+    }
+
+    fn present(&mut self, it: &'a Reversal, now: &Znode, is_needed: bool) {
+        if now.stat.czxid != it.left.czxid && (is_ephemeral(now) || is_ephemeral(&it.znode)) {
+            if is_needed && is_ephemeral(now) {
+                self.close(it, Reason::Taken);
+            }
+            return;
+        }
+        let (value, acl) = match self.force {
+            Force::OnlyMissing => (false, super::steps::is_lent(now, &it.znode)),
+            _ if self.overwrites(it) => (it.has_lost_value, it.has_lost_acl),
+            _ => it.replaces(now),
+        };
+        let has_other_acl = !is_same_acl(&it.znode, now);
+        let (sets_value, sets_acl) = (value && now.value != it.znode.value, acl && has_other_acl);
+        if sets_acl && is_redacted(&it.znode.acl) {
+            return self.leave(it, Reason::HiddenAcl);
+        }
+        if !value && it.misses_value(now) || !acl && it.has_lost_acl && has_other_acl {
+            self.leave(it, Reason::WrittenSince);
+        }
+        if sets_value || sets_acl {
+            let then = Znode {
+                value: if sets_value { &it.znode } else { now }.value.clone(),
+                acl: if sets_acl { &it.znode } else { now }.acl.clone(),
+                ..it.znode.clone()
+            };
+            self.plan.differences.push(Difference::Change { now: Box::new(now.clone()), then, sets_value, sets_acl });
+        }
+    }
+
+    /// `created`: children first.
+    fn delete(&mut self, created: impl Iterator<Item = (&'a Reversal, &'a Znode)>) {
+        let mut leaving = BTreeMap::<&str, i32>::new();
+        for (it, now) in created.filter(|(it, now)| it.left.czxid == now.stat.czxid) {
+            if Versions::from(&now.stat) != it.left && !self.overwrites(it) {
+                self.leave(it, Reason::WrittenSince);
+            } else if now.stat.num_children > leaving.get(&*now.path).copied().unwrap_or(0) {
+                self.leave(it, Reason::NotEmpty);
+            } else {
+                *leaving.entry(path::parent(&now.path).unwrap_or("/")).or_default() += 1;
+                self.plan.differences.push(Difference::Delete(now.clone()));
+            }
+        }
+    }
+}
+
+/// The writes that take the set back. `reversals`: sorted by path, with their ancestors. `hidden`: as in [`Subtree`].
+pub fn reverse<'a>(reversals: &'a [Reversal], hidden: &'a [String], now: Subtree<'a>, force: &'a Force) -> Plan {
+    let reversals = || reversals.iter().filter(|it| !is_system(&it.znode.path));
+    let old: ByPath<'a> = reversals().map(|it| (&*it.znode.path, &it.znode)).collect();
+    let live: ByPath<'a> = now.znodes.iter().map(|it| (&*it.path, it)).collect();
+    let closed = hidden.iter().chain(now.hidden.iter().filter(|it| old.contains_key(it.as_str())));
+    let mut planner = Planner { plan: Plan::default(), force, closed: closed.map(String::as_str).collect() };
+    planner.plan.left_out.extend(planner.closed.iter().map(|path| (path.to_string(), Reason::Hidden)));
+    let (mut parents, mut created) = (BTreeSet::new(), Vec::new());
+    for it in reversals().filter(|it| planner.brings_back(it)) {
+        upwards(&it.znode.path).skip(1).all(|parent| parents.insert(parent));
+    }
+    for it in reversals() {
+        let path = &*it.znode.path;
+        if !planner.closed.is_empty() && upwards(path).any(|it| planner.closed.contains(it)) {
+            continue;
+        }
+        let is_needed = planner.brings_back(it) || parents.contains(path);
+        if it.fate == Fate::DeletedTwice {
+            planner.leave(it, Reason::DeletedTwice);
+        }
+        match (live.get(path), it.fate) {
+            (None, _) => planner.missing(it, is_needed),
+            (Some(now), Fate::Created) if !is_needed && *force != Force::OnlyMissing => created.push((it, *now)),
+            (Some(_), Fate::Parent) if !is_needed => {}
+            (Some(now), _) => planner.present(it, now, is_needed),
+        }
+    }
+    planner.delete(created.into_iter().rev());
+    let mut plan = planner.plan;
+    plan.differences.sort_by(|a, b| a.path().cmp(b.path()));
+    plan.warnings = warnings(&plan, &old, &live);
+    plan
+}
+
+impl From<Znode> for Reversal {
+    /// A parent, which the set has not touched.
+    fn from(znode: Znode) -> Reversal {
+        let (left, span) = (Versions::from(&znode.stat), Stretch { after: Zxid::ZERO, through: Zxid::ZERO });
+        Reversal { znode, fate: Fate::Parent, has_lost_value: false, has_lost_acl: false, left, restored: None, span }
+    }
+}

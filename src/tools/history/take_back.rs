@@ -1,0 +1,140 @@
+//! `ringkeeper undo` without `--to`: takes a set of changes back, while other clients go on writing.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_history::answers::{Accident, Reversals, Selection};
+use ringkeeper_history::moment::{Moment, utc};
+use ringkeeper_history::undo::{Difference, Fate, Force, Node, Plan, Reversal, reverse, upwards};
+use ringkeeper_wire::base::Zxid;
+
+use super::apply::{self, Conflicts};
+use super::members::Members;
+use super::preview;
+use super::restore::{Living, Target, check_whole};
+use super::source::{READING, note_caveats};
+use crate::operate::with_progress;
+use crate::shell::failure::{Kind, Outcome};
+use crate::shell::output::note;
+use crate::shell::paths::within;
+use crate::shell::text::plural;
+
+/// How often the znodes are planned again that another client has written first.
+const ROUNDS: usize = 5;
+
+pub(super) struct Undo<'a> {
+    target: Target<'a>,
+    selection: Selection,
+    force: Force,
+    lost: Reversals,
+}
+
+impl<'a> Undo<'a> {
+    pub fn read(members: &Members, mut target: Target<'a>, selection: Selection, force: Force) -> Outcome<Undo<'a>> {
+        let mut lost = with_progress(READING, || members.reversals(&target.path, selection))?;
+        note(&format!("Back to {} ({}), in {}:", lost.zxid, utc(lost.time), target.name(members.ensemble.get())));
+        note_caveats(&lost.known);
+        let depth =
+            |it: &Reversal| upwards(&it.znode.path).take_while(|it| it.len() > target.path.len()).count() as u32;
+        target.depth = lost.reversals.iter().map(depth).max().or(Some(0));
+        for parent in replaced_parents(&target, lost.zxid) {
+            let then = match members.past(parent, Moment::Zxid(lost.zxid), Some(0)) {
+                Err(failure) if failure.is(Kind::Denied) => Vec::new(),
+                then => then?.znodes,
+            };
+            lost.reversals.splice(..0, then.into_iter().map(Reversal::from));
+        }
+        Ok(Undo { target, selection, force, lost })
+    }
+
+    fn parents(&self) -> impl Iterator<Item = &str> {
+        self.lost.reversals.iter().map(|it| &*it.znode.path).take_while(|it| it.len() < self.target.path.len())
+    }
+
+    fn plan(&self) -> Outcome<(Plan, Vec<String>)> {
+        let mut now = self.target.read()?;
+        self.parents().try_for_each(|parent| self.target.read_into(&mut now, parent, Some(0)))?;
+        let plan = reverse(&self.lost.reversals, &self.lost.hidden, now.subtree(), &self.force);
+        let Living { missing_parents, .. } = now;
+        Ok((plan, missing_parents))
+    }
+
+    pub fn run(mut self, accident: &Accident) -> Outcome {
+        let is_void = |it: &Reversal| it.fate == Fate::Parent || it.fate == Fate::Deleted && it.znode.is_ephemeral();
+        if self.lost.hidden.is_empty() && self.lost.reversals.iter().all(is_void) {
+            return Err(Kind::Other.because(format!(
+                "{} was ephemeral, or no older than these changes; name others with --session; nothing was changed [RK8023]",
+                accident.last.path
+            )));
+        }
+        let (shell, (mut plan, missing_parents)) = (self.target.shell, self.plan()?);
+        if !plan.differences.is_empty() {
+            self.target.check_parents(&missing_parents, |parent| self.parents().any(|it| it == parent))?;
+        }
+        preview::show(shell, &plan, shell.flags.dry_run)?;
+        let mut told = BTreeSet::new();
+        self.name_differing(&plan, &mut told);
+        if plan.differences.is_empty() {
+            return check_whole(&plan);
+        }
+        let count = apply::count(&apply::steps(&self.target.client, &plan)?);
+        let effect = format!("To do: {}, in {}.", plan.summary(), plural(count, "transaction"));
+        if shell.flags.dry_run {
+            note(&effect);
+            return check_whole(&plan);
+        }
+        shell.confirm(|| effect)?;
+        // Versions alone would miss a znode that was deleted and created again during the question.
+        if !shell.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
+            plan = self.plan()?.0;
+        }
+        let again = self.selection.command(shell.options.client_path(&self.target.path));
+        let done = self.write(plan, &mut told).inspect_err(|_| note(&format!("The same undo: {again}")))?;
+        note(&format!("Done: {}.", done.summary()));
+        check_whole(&done)
+    }
+
+    /// Returns what was written, and what was left out.
+    fn write(&mut self, mut plan: Plan, told: &mut BTreeSet<String>) -> Outcome<Plan> {
+        let mut done = Plan::default();
+        for round in 1..=ROUNDS {
+            self.name_differing(&plan, told);
+            let (client, conflicts) =
+                (&self.target.client, if round < ROUNDS { Conflicts::Skip } else { Conflicts::Stop });
+            let skipped = apply::write(client, &plan, apply::steps(client, &plan)?, conflicts)?;
+            done.differences.extend(plan.differences.drain(..).filter(|it| !skipped.contains(it.path())));
+            done.left_out.append(&mut plan.left_out);
+            if skipped.is_empty() {
+                break;
+            }
+            // What is back belongs to the application again: a job that it has consumed since must not return.
+            let needed = BTreeSet::from_iter(skipped.iter().flat_map(|it| upwards(it)));
+            self.lost.reversals.retain(|it| needed.contains(&*it.znode.path));
+            for it in self.lost.reversals.iter_mut().filter(|it| !skipped.contains(&it.znode.path)) {
+                *it = it.znode.clone().into();
+            }
+            plan = self.plan()?.0;
+            let is_new = |(path, _): &(&String, _)| !done.left_out.contains_key(*path);
+            preview::name_left_out(self.target.shell, plan.left_out.iter().filter(is_new));
+        }
+        Ok(done)
+    }
+
+    fn name_differing(&self, plan: &Plan, told: &mut BTreeSet<String>) {
+        for (path, why) in &plan.left_out {
+            let shown = self.target.shell.options.client_path(path);
+            let command = self.lost.of(path).and_then(|it| self.selection.overwrite(it, *why, shown));
+            if let Some(command) = command.filter(|_| told.insert(path.clone())) {
+                note(&format!("Left out: {shown}: {}. To overwrite it: {command}", why.text()));
+            }
+        }
+    }
+}
+
+/// The ancestors of the target that are gone or newer than `zxid`, the nearest first.
+fn replaced_parents<'a>(target: &'a Target<'_>, zxid: Zxid) -> impl Iterator<Item = &'a str> {
+    let root = target.shell.options.server_path("/");
+    upwards(&target.path).skip(1).take_while(move |parent| {
+        within(&root, parent).is_some()
+            && !target.client.stat(parent, false).wait().is_ok_and(|stat| stat.czxid <= zxid)
+    })
+}
