@@ -129,7 +129,7 @@ impl Reversal {
             Op::SetAcl => left.aversion = left.aversion.wrapping_add(1),
             Op::Create | Op::Delete => {}
         }
-        self.left = left;
+        (self.left, self.restored) = (left, None);
         self.span.after = if is_first { Zxid(zxid.0 - 1) } else { self.span.after };
         self.span.through = if self.fate == Fate::DeletedTwice { self.span.through } else { zxid };
     }

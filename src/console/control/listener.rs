@@ -5,8 +5,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::http::request::Parts;
@@ -86,23 +88,58 @@ pub(super) fn open(http_listener: HttpListener, pages: Router, control: &Control
     Ok(())
 }
 
+/// Whether a TLS handshake or a request is under way.
+type IsServed = Arc<AtomicBool>;
+
+struct Connection {
+    from: IpAddr,
+    since: Instant,
+    is_served: IsServed,
+    task: JoinHandle<io::Result<()>>,
+}
+
+const BEGUN_FIRST: Duration = Duration::from_secs(1);
+const REFUSALS_AT_ONCE: u64 = 4;
+
+impl Connection {
+    /// Begun work is finished first, or a storm would evict each caller before its answer. But a newcomer still gets the
+    /// share of its address, and this host's operator always gets in.
+    fn outranks(&self, newcomer: IpAddr, all: &[IpAddr]) -> bool {
+        let count = |address| all.iter().filter(|it| **it == address).count();
+        let is_owed = count(newcomer) + 1 < count(self.from) || newcomer.is_loopback() && !self.from.is_loopback();
+        self.is_served.load(Relaxed) && self.since.elapsed() < BEGUN_FIRST && !is_owed
+    }
+}
+
 async fn accept(listener: TcpListener, port: Arc<Port>) {
     // Oldest first.
-    let mut open: Vec<(IpAddr, JoinHandle<io::Result<()>>)> = Vec::new();
+    let mut open: Vec<Connection> = Vec::new();
+    let mut refused = 0u64;
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             // No descriptor is free, or the caller has gone already.
             sleep(Duration::from_millis(50)).await;
             continue;
         };
-        open.retain(|(_, task)| !task.is_finished());
+        let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+        open.retain(|it| !it.task.is_finished());
         let displaces = open.len() >= limits::HTTP_CONNECTIONS_MAX;
         if displaces {
-            let addresses: Vec<IpAddr> = open.iter().map(|(address, _)| *address).collect();
-            open.remove(connection_to_evict(&addresses)).1.abort();
+            let addresses: Vec<IpAddr> = open.iter().map(|it| it.from).collect();
+            let evicted = connection_to_evict(&addresses);
+            if open[evicted].outranks(from.ip(), &addresses) {
+                refused += 1;
+                drop(stream);
+                if refused.is_multiple_of(REFUSALS_AT_ONCE) {
+                    tokio::task::yield_now().await;
+                }
+                continue;
+            }
+            open.remove(evicted).task.abort();
         }
-        let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        open.push((from.ip(), tokio::spawn(detect_protocol(stream, from, displaces, port.clone()))));
+        let is_served = IsServed::default();
+        let task = tokio::spawn(detect_protocol(stream, from, displaces, is_served.clone(), port.clone()));
+        open.push(Connection { from: from.ip(), since: Instant::now(), is_served, task });
         tokio::task::yield_now().await;
     }
 }
@@ -117,36 +154,58 @@ pub fn connection_to_evict(addresses: &[IpAddr]) -> usize {
 }
 
 /// Detects TLS or plain HTTP, and serves the connection. An error only ends this connection.
-async fn detect_protocol(stream: TcpStream, address: SocketAddr, displaces: bool, port: Arc<Port>) -> io::Result<()> {
+async fn detect_protocol(
+    stream: TcpStream,
+    address: SocketAddr,
+    displaces: bool,
+    is_served: IsServed,
+    port: Arc<Port>,
+) -> io::Result<()> {
     if displaces {
+        is_served.store(true, Relaxed);
         port.machines.note(|metrics| metrics.meet(Limit::HttpConnections)).await;
+        is_served.store(false, Relaxed);
     }
     let mut first = [0];
     timeout(port.idle, stream.peek(&mut first)).await??;
     let stream = TimedWrites { stream, idle_timeout: port.idle, stalled: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
+            is_served.store(true, Relaxed);
             let stream = timeout(port.idle, TlsAcceptor::from(keys().for_callers()).accept(stream)).await??;
             let shown = stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
-            serve(stream, Caller { address, is_tls: true, certificate: shown.map(|facts| facts.subject) }, &port).await
+            serve(
+                stream,
+                Caller { address, is_tls: true, certificate: shown.map(|facts| facts.subject) },
+                is_served,
+                &port,
+            )
+            .await
         }
         keys => {
             if keys.is_some() && port.purpose == Purpose::Admin {
                 port.machines.count(Counter::InsecureAdminCount).await;
             }
-            serve(stream, Caller { address, is_tls: false, certificate: None }, &port).await
+            serve(stream, Caller { address, is_tls: false, certificate: None }, is_served, &port).await
         }
     }
 }
 
-async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, caller: Caller, port: &Port) -> io::Result<()> {
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    caller: Caller,
+    is_served: IsServed,
+    port: &Port,
+) -> io::Result<()> {
     let router = TowerToHyperService::new(port.router.clone());
     let is_tls = caller.is_tls;
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller.clone());
-        let answer = router.call(request);
+        let (answer, is_served) = (router.call(request), is_served.clone());
+        is_served.store(true, Relaxed);
         async move {
             let mut answer = answer.await;
+            is_served.store(false, Relaxed);
             if let (true, Ok(answer)) = (is_tls, &mut answer) {
                 let a_day = HeaderValue::from_static("max-age=86400; includeSubDomains");
                 answer.headers_mut().insert(header::STRICT_TRANSPORT_SECURITY, a_day);

@@ -23,7 +23,7 @@ const RUNS_MAX: usize = 10_000;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likelihood {
     Ordinary,
-    /// New values of a busy znode, or of a subtree below the path.
+    /// New values of a busy znode, or of several below the path.
     Values,
     Queue,
     Accident,
@@ -42,6 +42,9 @@ struct Run {
     has_path: bool,
     is_sequential: bool,
     is_early: bool,
+    /// When the oldest znode that it deleted was created, and whether its session created them all.
+    born: Zxid,
+    deletes_own: bool,
     /// How many of its deletions were followed by a new child of the same parent, and then by another deletion.
     refills: usize,
     /// How many of the znodes that it deleted were not created again, and who created the others.
@@ -62,17 +65,21 @@ impl Run {
             has_path: false,
             is_sequential: true,
             is_early: true,
+            born: change.zxid,
+            deletes_own: true,
             refills: 0,
             missing: 0,
             recreators: BTreeSet::new(),
         }
     }
 
-    fn add(&mut self, Met { change, is_early, .. }: Met) {
+    fn add(&mut self, Met { change, is_early, born, .. }: Met) {
         let (path, next) = (&change.path, &self.oldest_path);
         self.is_recursive |= path != next && (is_within(path, next) || is_within(next, path));
         self.is_sequential &= sequence(path).is_some();
         self.is_early &= is_early;
+        self.born = self.born.min(born.map_or(Zxid::ZERO, |(zxid, _)| zxid));
+        self.deletes_own &= born.is_some_and(|(_, session)| session == change.session);
         widen(&mut self.top, path);
         self.group.add(change.zxid);
         (self.began, self.oldest_path) = (change.time, change.path);
@@ -84,8 +91,19 @@ impl Run {
         let is_by_another = theirs.session != self.group.selection.session;
         let is_repair = later.is_early && is_by_another && self.recreators.contains(&theirs.session);
         let is_during = theirs.after < self.group.selection.through && is_by_another;
-        let is_in_ruins = is_inside && 2 * self.missing >= self.group.changes;
-        is_repair || self.is_recursive && (is_in_ruins || is_during && later.group.changes < self.group.changes)
+        let (is_missing, is_larger) =
+            (2 * self.missing >= self.group.changes, later.group.changes < self.group.changes);
+        let is_job = !later.is_recursive
+            && (later.is_sequential || later.deletes_own || later.born > self.group.selection.after);
+        is_repair
+            || self.is_recursive && (is_inside && is_missing || is_during && is_larger)
+            || is_missing && is_larger && is_by_another && is_job
+    }
+
+    /// Whether the session turned from consuming a queue to other deletions, or back, after it deleted `path`.
+    fn is_turn(&self, path: &str) -> bool {
+        let is_elsewhere = !is_within(path, &self.top) && path::parent(path) != path::parent(&self.oldest_path);
+        self.op == Op::Delete && is_elsewhere && self.is_sequential != sequence(path).is_some()
     }
 }
 
@@ -158,7 +176,10 @@ impl<'a> Guess<'a> {
         let ends = |run: &Run| {
             let Selection { after, through, .. } = run.group.selection;
             let is_repeated = again.is_some_and(|zxid| zxid <= through) && change.zxid <= after;
-            is_repeated || run.began.0.saturating_sub(change.time.0) > if met.op == Op::SetData { VALUE_PAUSE_MS } else { PAUSE_MS }
+            is_repeated
+                || run.is_turn(&change.path)
+                || run.began.0.saturating_sub(change.time.0)
+                    > if met.op == Op::SetData { VALUE_PAUSE_MS } else { PAUSE_MS }
         };
         if self.open.get(&key).is_some_and(ends) {
             self.close(key);
@@ -191,7 +212,9 @@ impl<'a> Guess<'a> {
             Op::Delete => Likelihood::Accident,
             Op::SetAcl if run.has_path || run.group.changes > 1 => Likelihood::Accident,
             Op::SetData if run.has_path && !is_busy => Likelihood::Accident,
-            _ if run.has_path || run.is_recursive || self.query.session.is_some() => Likelihood::Values,
+            _ if run.has_path || run.is_recursive || run.group.changes > 2 || self.query.session.is_some() => {
+                Likelihood::Values
+            }
             _ => Likelihood::Ordinary,
         }
     }

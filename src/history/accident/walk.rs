@@ -24,6 +24,8 @@ pub(super) struct Met {
     pub hash: u64,
     /// Whether it is one of the first writes to its znode, as an undo makes them.
     pub is_early: bool,
+    /// When a deleted znode was created, and by whom, if that was shortly before.
+    pub born: Option<(Zxid, SessionId)>,
     is_ephemeral: bool,
 }
 
@@ -31,6 +33,7 @@ impl Met {
     fn of(write: &Write<'_>, header: &TxnHeader) -> Option<Met> {
         Some(Met {
             op: write.client_op().filter(|_| header.session != SessionId::NONE)?,
+            born: None,
             change: write.change(header),
             hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(write.path),
             is_early: matches!(write.txn, Txn::SetData { version: 1, .. } | Txn::SetAcl { version: 1 | 2, .. }),
@@ -55,7 +58,8 @@ impl Window {
         } else if met.op == Op::Create
             && let Some(number) = self.doubted.remove(&met.hash)
         {
-            self.held[number - self.released].is_ephemeral = met.is_ephemeral;
+            let deletion = &mut self.held[number - self.released];
+            (deletion.is_ephemeral, deletion.born) = (met.is_ephemeral, Some((met.change.zxid, met.change.session)));
         }
         self.held.push_back(met);
     }

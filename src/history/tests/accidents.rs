@@ -314,3 +314,22 @@ fn a_named_span_takes_creations_back_and_shows_nothing_that_an_acl_hid() {
     s.carry_out(&inverse(&s.server.source(), "/app", set, &Force::Normal));
     assert_eq!(s.living, before);
 }
+
+#[test]
+fn consumed_jobs_stay_consumed_and_a_private_namesake_stays_private() {
+    let mut s = story(1);
+    for path in ["/app", "/app/q", "/app/q/job-0000000001", "/app/cfg", "/app/cfg/a"] {
+        s.create(OWNER, path, (b"v".to_vec(), OPEN), false);
+    }
+    ["/app/q/job-0000000001", "/app/cfg/a", "/app/cfg"].iter().for_each(|it| s.delete(CULPRIT, it));
+    s.create(APPLICATION, "/app/cfg", (Vec::new(), 0), false);
+    s.create(APPLICATION, "/app/q/job", (Vec::new(), 0), false);
+    s.delete(CONSUMER, "/app/q/job");
+    let set = s.server.source().last_accident(&at("/app"), None).unwrap().accident.unwrap().selection.unwrap();
+    s.carry_out(&inverse(&s.server.source(), "/app", set, &Force::Normal));
+    assert_eq!(Vec::from_iter(s.living.keys()), ["/app", "/app/cfg", "/app/cfg/a", "/app/q"]);
+    assert_eq!(s.living["/app/cfg"], (b"v".to_vec(), 0));
+    s.delete(CONSUMER, "/app/cfg/a");
+    let again = inverse(&s.server.source(), "/app", set, &Force::Normal);
+    assert_eq!((again.differences.len(), again.left_out.len()), (0, 2));
+}

@@ -77,8 +77,7 @@ impl Reversal {
         if is_same_acl(&self.znode, now) {
             return (value, false);
         }
-        let is_untouched =
-            if is_same { now.stat.aversion == self.left.aversion } else { is_placeholder && now.stat.aversion == 0 };
+        let is_untouched = is_same && now.stat.aversion == self.left.aversion;
         // No value is ever given readers that its writer did not allow.
         let would_expose = !value && !is_same && now.value != self.znode.value && has_other_readers(&old, &new);
         let acl = (self.has_lost_acl || is_placeholder) && (is_untouched || grants_more(&new, &old) && !would_expose);
@@ -114,7 +113,9 @@ impl<'a> Planner<'a> {
     }
 
     fn brings_back(&self, it: &Reversal) -> bool {
-        !is_ephemeral(&it.znode) && (it.is_deleted() || it.fate == Fate::Changed && self.overwrites(it))
+        // A job that was back once, and was consumed then, must not be delivered again.
+        let is_owed = it.is_deleted() && it.restored.is_none();
+        !is_ephemeral(&it.znode) && (is_owed || it.fate != Fate::Created && self.overwrites(it))
     }
 
     fn leave(&mut self, it: &Reversal, why: Reason) {
@@ -130,9 +131,9 @@ impl<'a> Planner<'a> {
         match it.fate {
             _ if is_needed && is_redacted(&it.znode.acl) => self.close(it, Reason::HiddenAcl),
             _ if is_needed => self.plan.differences.push(Difference::Create(it.znode.clone())),
-            Fate::Deleted | Fate::DeletedTwice => self.leave(it, Reason::WasEphemeral),
-            Fate::Changed if !is_ephemeral(&it.znode) => self.leave(it, Reason::DeletedSince),
-            _ => {}
+            Fate::Parent | Fate::Created => {}
+            _ if is_ephemeral(&it.znode) => self.leave(it, Reason::WasEphemeral),
+            _ => self.leave(it, Reason::DeletedSince),
         }
     }
 

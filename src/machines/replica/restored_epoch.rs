@@ -24,7 +24,10 @@ pub fn restored_epoch(backup: Zxid, now: WallMs) -> Epoch {
 /// The zxid of a state that `backup restore --data-dir` writes. The clock is read only when a server first leads with it:
 /// otherwise the member that was prepared last would outrank the writes of the others.
 pub fn prepared_zxid(backup: Zxid) -> Zxid {
-    let epoch = backup.epoch() + i64::from(backup.counter() >= PREPARED_COUNTER);
+    // Release 0.3.0 reads no clock, and needs the room. An epoch that the clock has given must not get ahead of it.
+    let is_counted = backup.epoch() < 1 << 24;
+    let epoch =
+        backup.epoch() + if is_counted { EPOCHS_UNSEEN } else { i64::from(backup.counter() >= PREPARED_COUNTER) };
     Zxid(Zxid::begin_of(epoch).0 + i64::from(PREPARED_COUNTER))
 }
 
@@ -39,11 +42,13 @@ mod tests {
 
     #[test]
     fn a_later_restore_begins_higher_whatever_its_backup_and_a_wrong_clock_leaves_room() {
+        const T: i64 = 32_000_000;
         let first =
             |epoch, s: i64| epoch_after_prepared(prepared_zxid(Epoch(epoch).begin()), WallMs((ORIGIN_S + s) * 1000));
-        assert_eq!([first(7, 9000), first(3, 9001), first(9001, 9002)], [9000, 9001, 9002].map(|it| Some(Epoch(it))));
-        assert_eq!([first(7, -ORIGIN_S), first(7, 1 << 31)], [Some(Epoch(2055)); 2]);
-        assert!(prepared_zxid(Zxid(0x1_ffff_0000)) > Zxid(0x1_ffff_0000));
+        assert_eq!([first(7, T), first(3, T + 1), first(T + 1, T + 2)], [T, T + 1, T + 2].map(|it| Some(Epoch(it))));
+        assert_eq!([first(7, -ORIGIN_S), first(7, 1 << 31)], [Some(Epoch(7 + 2 * EPOCHS_UNSEEN)); 2]);
+        assert!(prepared_zxid(Zxid(T << 32 | 0xffff_0000)).epoch() > T);
+        assert_eq!(prepared_zxid(Zxid(7)).epoch(), EPOCHS_UNSEEN);
         assert_eq!(epoch_after_prepared(Zxid(0x1_0000_0007), WallMs(0)), None);
     }
 }

@@ -365,6 +365,12 @@ impl Shard {
         self.clients.wants_input(conn)
     }
 
+    /// Whether the connection has requests that wait for this core's time.
+    #[doc(hidden)]
+    pub fn is_deferred(&self, conn: ConnId) -> bool {
+        self.clients.conns.get(conn).is_some_and(|c| c.is_deferred)
+    }
+
     /// Whether the connection has requests under way while no leader answers this member.
     #[doc(hidden)]
     pub fn waits_for_quorum(&self, conn: ConnId, now: Now) -> bool {

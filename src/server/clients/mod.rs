@@ -13,5 +13,6 @@
 
 pub mod accept;
 pub mod keyring;
+mod pacing;
 pub mod sockets;
 pub mod waiting_room;

@@ -96,8 +96,17 @@ struct Conn {
     held: bool,
     /// Its output is in `ClientSockets::outgoing`.
     in_flight: bool,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Admitted,
     /// The server is full, and the client has not shown yet that it only asks a four-letter word.
-    is_spare: bool,
+    Spare,
+    /// A plain client that came while new ones are paced, before and after its first bytes.
+    Paced,
+    Waiting,
 }
 
 impl Conn {
@@ -111,12 +120,12 @@ impl Conn {
         now: Now,
         out: &mut Effects,
     ) -> StreamState {
-        if self.is_spare {
+        if self.stage == Stage::Spare {
             if !bytes[0].is_ascii_alphabetic() {
                 machine.count(Counter::ConnectionRejected);
                 return StreamState::Ended;
             }
-            self.is_spare = bytes.len() < 4;
+            self.stage = if bytes.len() < 4 { Stage::Spare } else { Stage::Admitted };
         }
         machine.on_bytes(id, bytes, now, out);
         StreamState::Open
@@ -235,7 +244,11 @@ impl ClientSockets {
             unsent: false,
             held: false,
             in_flight: false,
-            is_spare,
+            stage: match tls_mode {
+                _ if is_spare => Stage::Spare,
+                TlsMode::Plain if self.handshakes.pacing.is_on() => Stage::Paced,
+                _ => Stage::Admitted,
+            },
         };
         self.probes.extend(is_spare.then(|| (id, now.mono.plus_ms(SPARE_MS))));
         let is_refused =
@@ -297,6 +310,9 @@ impl ClientSockets {
                 self.hang_up(id, engine, machine, out);
                 continue;
             }
+            if conn.ended && (conn.unsent || machine.is_deferred(id)) {
+                self.handshakes.pacing.on_given_up();
+            }
             if conn.ended && !machine.wants_input(id) {
                 // The shard would not read as far as the end. Without a quorum, it must not resubmit the client's writes.
                 if conn.broken || machine.waits_for_quorum(id, now) {
@@ -306,7 +322,10 @@ impl ClientSockets {
                 }
                 continue;
             }
-            if !machine.wants_input(id) || conn.secure.as_ref().is_some_and(|secure| secure.is_waiting()) {
+            if !machine.wants_input(id)
+                || conn.stage == Stage::Waiting
+                || conn.secure.as_ref().is_some_and(|secure| secure.is_waiting())
+            {
                 continue; // `Effects::resume` or `ClientSockets::run_handshakes` will bring it back; `readable` stays.
             }
             match engine.receive(&conn.stream, token(id)) {
@@ -316,6 +335,11 @@ impl ClientSockets {
                     take_mail(machine, out);
                     let state = match conn.secure {
                         Some(_) => self.take_records(id, bytes, machine, now, out),
+                        None if conn.stage == Stage::Paced && bytes[0] == 0 => {
+                            conn.stage = Stage::Waiting;
+                            self.handshakes.enter_plain(id, conn.peer, bytes, now.mono);
+                            StreamState::Open
+                        }
                         None => conn.deliver(id, bytes, machine, now, out),
                     };
                     if state == StreamState::Ended {
@@ -568,7 +592,7 @@ impl ClientSockets {
     ) {
         self.handshakes.on_tick(now.mono);
         while let Some((id, _)) = self.probes.pop_front_if(|(_, until)| *until <= now.mono) {
-            if self.get(id).is_some_and(|conn| conn.is_spare) {
+            if self.get(id).is_some_and(|conn| conn.stage == Stage::Spare) {
                 self.refuse(id, engine, machine, out);
             }
         }

@@ -35,6 +35,10 @@ pub trait ShardMachine: Send + 'static {
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
     #[doc(hidden)]
+    fn is_deferred(&self, _conn: ConnId) -> bool {
+        false
+    }
+    #[doc(hidden)]
     fn waits_for_quorum(&self, _conn: ConnId, _now: Now) -> bool {
         false
     }
@@ -220,6 +224,9 @@ impl ShardMachine for shard::Shard {
     }
     fn wants_input(&mut self, conn: ConnId) -> bool {
         self.wants_input(conn)
+    }
+    fn is_deferred(&self, conn: ConnId) -> bool {
+        self.is_deferred(conn)
     }
     fn waits_for_quorum(&self, conn: ConnId, now: Now) -> bool {
         self.waits_for_quorum(conn, now)

@@ -162,7 +162,8 @@ fn aim_at_accident(shell: &Shell, args: &UndoArgs, members: &Members, target: &m
     accident.notes_on_nearby(path).iter().for_each(|it| note(it));
     if *deleted_before > accident.nearby.iter().map(|it| it.changes).sum() && query.since.is_none() {
         note(&format!(
-            "warning: other sessions deleted {} just before that. To bring these back, too, give --to and --only-missing.",
+            "warning: other sessions deleted {} just before that. To bring these back, too, find the first with \
+             `ringkeeper history -r`, and give the moment before it to --to, with --only-missing.",
             plural(*deleted_before, "znode")
         ));
     }
@@ -176,7 +177,9 @@ fn aim_at_moment(args: &UndoArgs, accident: &Accident, target: &mut Target<'_>) 
             "--session, --op and --overwrite need a member of release 0.4.0 or later; nothing was changed [RK8020]";
         return Err(Kind::Other.because(why));
     }
-    note("warning: the members run an older release, so what others wrote during the accident does not come back.");
+    note(
+        "warning: the members run an older release, so neither writes during a deletion nor values and ACLs below the path come back.",
+    );
     match accident.last.op == "delete" {
         true => target.only_missing = true,
         false => target.depth = Some(0),

@@ -1,4 +1,5 @@
-//! Which TLS handshakes a turn works on, and which it refuses.
+//! Which new connections a turn works on, and which it refuses. TLS handshakes always wait their turn; plain ones only
+//! while `pacing.rs` says so.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -11,8 +12,9 @@ use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{ConnId, Instant, Now, Throttle, limits};
 
 use super::tls::{StreamState, TlsState};
-use super::{ClientSockets, Conn, get};
+use super::{ClientSockets, Conn, Stage, get};
 use crate::clients::keyring::Keyring;
+use crate::clients::pacing::Pacing;
 use crate::clients::waiting_room::WaitingRoom;
 use crate::executor::engine::Engine;
 use crate::executor::machines::ShardMachine;
@@ -48,13 +50,17 @@ impl HandshakeRules {
 #[derive(Default)]
 struct Permits(Arc<()>);
 
+/// With its first bytes, if it is plain.
+type Newcomer = (ConnId, Option<Box<[u8]>>);
+
 pub struct Handshakes {
     pub keyring: Option<Arc<Keyring>>,
     pub rules: HandshakeRules,
     /// Their signature is paid for, so they go first.
     begun: VecDeque<ConnId>,
-    room: WaitingRoom<IpAddr, ConnId>,
-    overdue: Vec<ConnId>,
+    room: WaitingRoom<IpAddr, Newcomer>,
+    overdue: Vec<Newcomer>,
+    pub pacing: Pacing<ConnId>,
     last_begun: Instant,
     /// When the last turn has left handshakes waiting.
     paused: Option<Instant>,
@@ -67,7 +73,18 @@ impl Handshakes {
     pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
         let (rules, begun, overdue, last_begun, plain) = Default::default();
         let (room, warnings) = (WaitingRoom::new(), Throttle::new(1, 10_000));
-        Handshakes { keyring, rules, begun, room, overdue, last_begun, paused: None, warnings, plain }
+        Handshakes {
+            keyring,
+            rules,
+            begun,
+            room,
+            overdue,
+            pacing: Pacing::new(),
+            last_begun,
+            paused: None,
+            warnings,
+            plain,
+        }
     }
 
     pub fn has_any(&self) -> bool {
@@ -87,32 +104,43 @@ impl Handshakes {
     }
 
     pub fn enter(&mut self, id: ConnId, peer: IpAddr, is_begun: bool, now: Instant) {
-        if is_begun { self.begun.push_back(id) } else { self.room.enter(peer, id, now) }
+        if is_begun { self.begun.push_back(id) } else { self.room.enter(peer, (id, None), now) }
+    }
+
+    #[cold]
+    pub fn enter_plain(&mut self, id: ConnId, peer: IpAddr, bytes: &[u8], now: Instant) {
+        self.room.enter(peer, (id, Some(bytes.into())), now);
     }
 
     pub fn on_tick(&mut self, now: Instant) {
+        self.pacing.on_tick(now);
         self.overdue.extend(self.room.overdue(now));
         if !self.overdue.is_empty() && self.warnings.allow(now).is_some() {
             tracing::warn!(
                 code = "RK4025",
-                "TLS handshakes arrive faster than this core can sign: the oldest are refused"
+                "clients connect faster than this core can take them: the oldest are refused"
             );
         }
     }
 
-    fn next(&mut self, now: Instant) -> Option<ConnId> {
-        if self.begun.is_empty() || now.millis_since(self.last_begun) > BEGUN_FIRST_MS {
+    /// `room`: how many more may be let in.
+    fn next(&mut self, room: &mut usize, now: Instant) -> Option<Newcomer> {
+        if *room > 0 && (self.begun.is_empty() || now.millis_since(self.last_begun) > BEGUN_FIRST_MS) {
             self.last_begun = now;
-            return self.room.next(now).or_else(|| self.begun.pop_front());
+            if let Some(newcomer) = self.room.next(now) {
+                *room -= 1;
+                self.pacing.on_admitted(newcomer.0, now);
+                return Some(newcomer);
+            }
         }
-        self.begun.pop_front()
+        Some((self.begun.pop_front()?, None))
     }
 }
 
 impl Conn {
     /// Whether the client has gone, or closed its side, before it could finish a handshake.
     pub(super) fn has_given_up(&self) -> bool {
-        self.ended && self.secure.as_ref().is_some_and(|secure| secure.awaits_hello())
+        self.ended && (self.stage == Stage::Waiting || self.secure.as_ref().is_some_and(|secure| secure.awaits_hello()))
     }
 }
 
@@ -132,17 +160,28 @@ impl ClientSockets {
         if !self.handshakes.has_any() {
             return;
         }
-        for id in self.handshakes.overdue.split_off(self.handshakes.overdue.len().saturating_sub(REFUSALS_PER_TURN)) {
-            machine.count(Counter::TlsHandshakeExceeded);
+        for (id, plain) in
+            self.handshakes.overdue.split_off(self.handshakes.overdue.len().saturating_sub(REFUSALS_PER_TURN))
+        {
+            machine.count(if plain.is_some() { Counter::ConnectionRejected } else { Counter::TlsHandshakeExceeded });
             self.refuse(id, engine, machine, out);
         }
-        let began = clock::mono();
+        let has_work = |id| get(&mut self.conns, id).is_some_and(|conn| conn.unsent || machine.is_deferred(id));
+        let (mut room, began) = (self.handshakes.pacing.room(now.mono, has_work), clock::mono());
         let others_us = self.handshakes.paused.map_or(0, |paused| began.micros_since(paused));
         while clock::mono().micros_since(began) < (others_us / 2).clamp(limits::TURN_HANDSHAKE_MICROS, TURN_MICROS_MAX)
-            && let Some(id) = self.handshakes.next(now.mono)
+            && let Some((id, plain)) = self.handshakes.next(&mut room, now.mono)
         {
-            let has_given_up = get(&mut self.conns, id).is_some_and(|conn| conn.has_given_up());
-            if has_given_up || self.shake_hands(id, machine, now, out) == StreamState::Ended {
+            let Some(conn) = get(&mut self.conns, id) else { continue };
+            let state = match plain {
+                _ if conn.has_given_up() => StreamState::Ended,
+                Some(bytes) => {
+                    conn.stage = Stage::Admitted;
+                    conn.deliver(id, &bytes, machine, now, out)
+                }
+                None => self.shake_hands(id, machine, now, out),
+            };
+            if state == StreamState::Ended {
                 self.hang_up(id, engine, machine, out);
             } else if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
                 self.enqueue(id);

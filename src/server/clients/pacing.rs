@@ -1,0 +1,84 @@
+//! When new connections must wait for those before them. Pure.
+//!
+//! A client that reconnects sets its watches and reads its data. If a core shares itself among too many of them, all give
+//! up before any is served. Once that happens, only a few are let in at a time.
+
+use ringkeeper_wire::base::Instant;
+
+/// So many clients that leave with unfinished work within a second start the pacing, which then lasts so long.
+const GIVEN_UP_MAX: usize = 32;
+const PACED_MS: u64 = 8_000;
+/// So many newcomers may have work waiting.
+const BUSY_MAX: usize = 32;
+/// A newcomer counts as busy until its first requests can be there, and is no newcomer after a second.
+const ARRIVING_MS: u64 = 10;
+const NEW_MS: u64 = 1_000;
+const WATCHED_MAX: usize = 256;
+
+pub struct Pacing<Client> {
+    given_up: usize,
+    counted_since: Instant,
+    until: Option<Instant>,
+    /// Oldest first.
+    newcomers: Vec<(Client, Instant)>,
+}
+
+impl<Client: Copy> Pacing<Client> {
+    pub fn new() -> Self {
+        Pacing { given_up: 0, counted_since: Instant::default(), until: None, newcomers: Vec::new() }
+    }
+
+    pub fn is_on(&self) -> bool {
+        self.until.is_some()
+    }
+
+    pub fn on_given_up(&mut self) {
+        self.given_up += 1;
+    }
+
+    pub fn on_tick(&mut self, now: Instant) {
+        self.until.take_if(|until| *until <= now);
+        if self.given_up >= GIVEN_UP_MAX {
+            self.until = Some(now.plus_ms(PACED_MS));
+        }
+        if now.millis_since(self.counted_since) >= 1_000 {
+            (self.given_up, self.counted_since) = (0, now);
+        }
+    }
+
+    pub fn on_admitted(&mut self, client: Client, now: Instant) {
+        if self.is_on() {
+            self.newcomers.push((client, now));
+        }
+    }
+
+    /// How many may be let in now.
+    pub fn room(&mut self, now: Instant, mut has_work: impl FnMut(Client) -> bool) -> usize {
+        let (mut busy, mut surplus) = (0, self.newcomers.len().saturating_sub(WATCHED_MAX));
+        self.newcomers.retain(|(client, since)| {
+            let age_ms = now.millis_since(*since);
+            let is_busy = age_ms < ARRIVING_MS || age_ms < NEW_MS && has_work(*client);
+            (busy, surplus) = (busy + usize::from(is_busy), surplus.saturating_sub(1));
+            is_busy || age_ms < NEW_MS && surplus == 0
+        });
+        if self.is_on() { BUSY_MAX.saturating_sub(busy) } else { usize::MAX }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_wasted_work_starts_the_pacing_and_it_ends_by_itself() {
+        let (mut pacing, at) = (Pacing::new(), |ms| Instant::default().plus_ms(ms));
+        (0..100).for_each(|client| pacing.on_admitted(client, at(0)));
+        assert_eq!(pacing.room(at(0), |_| true), usize::MAX);
+        (0..GIVEN_UP_MAX).for_each(|_| pacing.on_given_up());
+        pacing.on_tick(at(1_000));
+        (0..30).for_each(|client| pacing.on_admitted(client, at(1_000)));
+        assert_eq!([1_005, 1_500, 2_000].map(|ms| pacing.room(at(ms), |client| client < 12)), [2, 20, 32]);
+        pacing.on_tick(at(1_000 + PACED_MS));
+        assert!(!pacing.is_on());
+    }
+}
