@@ -135,7 +135,7 @@ pub struct Acceptor {
 /// and other clients are served in between.
 const ACCEPTS_PER_TURN: usize = 8;
 /// After a long turn, one is accepted for each of these. The kernel's queue is oldest first, and hides who has left.
-const ACCEPT_MICROS: u64 = 150;
+const ACCEPT_MICROS: u64 = 300;
 const ACCEPTS_PER_TURN_MAX: usize = 256;
 
 /// The last descriptors are for probes and operators. Remote TLS clients hold theirs longest, and get only half.
