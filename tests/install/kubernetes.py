@@ -152,11 +152,14 @@ def the_last_release_is_upgraded_and_gets_tls():
 
 
 def no_voter_is_left_without_a_pod():
+    upgrade("replicaCount=1,scaling.enabled=false")
     upgrade("replicaCount=1")
+    expect("RK1508" in shell("helm rollback zk 1", fails=True), "a member was made a standalone server")
+    shell("helm rollback zk --wait")
     upgrade("replicaCount=5")
     shell("kubectl scale statefulset/zk-zookeeper --replicas=4")
     until("status to name it", lambda: "has no pod" in in_pod("ringkeeper status || sleep 1"))
-    shell("helm rollback zk 1 --wait --force-conflicts")
+    shell("helm rollback zk 2 --wait --force-conflicts")
     voters(1)
     upgrade("replicaCount=5")
     before = secrets()

@@ -27,6 +27,13 @@
 {{- end }}{{ end -}}
 {{- end -}}
 
+{{/* A quantity as a number: Kubernetes writes 1024Mi as 1Gi. */}}
+{{- define "ringkeeper.bytes" -}}
+{{- $unit := regexFind "[A-Za-z]*$" . -}}
+{{- $factors := dict "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 -}}
+{{- mulf (trimSuffix $unit .) (get $factors $unit | default 1) | printf "%.6g" -}}
+{{- end -}}
+
 {{- define "ringkeeper.checkVolumes" -}}
 {{- $v := (first .).Values }}{{ $d := $v.derived }}{{ $old := $d.set.spec.volumeClaimTemplates | default list -}}
 {{- $orphan := printf "run `kubectl -n %s delete statefulset %s --cascade=orphan`, which keeps the pods, and upgrade again" $d.namespace $d.name -}}
@@ -36,9 +43,11 @@
 {{- end -}}
 {{- range $at, $new := last . -}}
   {{- $was := (index $old $at).spec }}{{ $size := toString $was.resources.requests.storage -}}
-  {{- /* Kubernetes writes 1024Mi as 1Gi, so only equal units are compared. */ -}}
-  {{- $hasSameUnit := eq (regexFind "[A-Za-z]*$" $size) (regexFind "[A-Za-z]*$" (toString $new.claim.size)) -}}
-  {{- if and $hasSameUnit (ne $size (toString $new.claim.size)) -}}
+  {{- $marks := include "ringkeeper.given" (list (first $) (pick $v.persistence "labels" "annotations")) | fromYaml -}}
+  {{- range $kind := list "labels" "annotations" }}{{ $had := get (index $old $at).metadata $kind | default dict -}}
+    {{- if ne (toJson $had) (toJson (get $marks $kind | default dict)) }}{{ fail (printf "To change persistence.%s, %s." $kind $orphan) }}{{ end -}}
+  {{- end -}}
+  {{- if ne (include "ringkeeper.bytes" $size) (include "ringkeeper.bytes" (toString $new.claim.size)) -}}
     {{- fail (printf "A StatefulSet cannot resize its volumes of %s. Enlarge each PersistentVolumeClaim, %s." $size $orphan) -}}
   {{- else if or (ne ($was.storageClassName | default "") $class) (ne (toJson $was.accessModes) (toJson $v.persistence.accessModes)) -}}
     {{- fail (printf "A StatefulSet cannot change its storage class or access modes: %s. Then replace one volume at a time." $orphan) -}}
@@ -59,7 +68,7 @@
 {{- $new := include "ringkeeper.variables" (include "ringkeeper.wholeEnvironment" (first .) | fromYamlArray) | fromJson -}}
 {{- if and $old.RINGKEEPER_FIRST_ID (ne (toString $old.RINGKEEPER_FIRST_ID) (toString $new.RINGKEEPER_FIRST_ID)) -}}
   {{- fail (printf "Each volume has its member's id: keep minServerId=%s, or restore a backup into a new release." $old.RINGKEEPER_FIRST_ID) -}}
-{{- else if and $v.derived.reconfig $old.ZOO_RECONFIG_ENABLED (ne (toString $old.ZOO_PORT_NUMBER) (toString $new.ZOO_PORT_NUMBER)) -}}
+{{- else if and $v.derived.reconfig $old.ZOO_RECONFIG_ENABLED (ne (toString ($old.ZOO_CFG_clientPort | default $old.ZOO_PORT_NUMBER)) (toString ($new.ZOO_CFG_clientPort | default $new.ZOO_PORT_NUMBER))) -}}
   {{- fail (printf "The ensemble's list of members has the client port %s. Keep containerPorts.client and change service.ports.client, or set scaling.enabled=false." $old.ZOO_PORT_NUMBER) -}}
 {{- end -}}
 {{- $user := (include "ringkeeper.security" (list (first .) $v.containerSecurityContext) | fromYaml).securityContext.runAsUser -}}
@@ -93,6 +102,17 @@
   {{- range $value, $kind := dict "extraEnvVarsCM" "ConfigMap" "existingConfigmap" "ConfigMap" "extraEnvVarsSecret" "Secret" -}}
     {{- with tpl (get $v $value) $ }}{{ if not (lookup "v1" $kind $d.namespace .) }}{{ fail (printf "There is no %s %s: create it first." $kind .) }}{{ end }}{{ end -}}
   {{- end -}}
+  {{- range include "ringkeeper.render" (list . ($v.extraVolumes | default list)) | fromYamlArray }}{{ with .secret -}}
+    {{- if not (or .optional (hasKey $d.secrets .secretName) (lookup "v1" "Secret" $d.namespace .secretName)) -}}
+      {{- fail (printf "There is no Secret %s: create it first." .secretName) -}}
+    {{- end -}}
+  {{- end }}{{ end -}}
+  {{- range ((($d.set.spec).template).spec).volumes }}{{ if and (eq .name "session") $d.sessionSecret -}}
+    {{- $was := include "ringkeeper.secretValue" (list $ (dict "name" .secret.secretName "key" "secret") false) -}}
+    {{- if and $was (ne $was (include "ringkeeper.secretValue" (list $ (dict "name" $d.sessionSecret "key" "secret") true))) -}}
+      {{- fail "Another session secret ends every session. Copy the old one into the new Secret, or upgrade with replicaCount=0 first." -}}
+    {{- end -}}
+  {{- end }}{{ end -}}
   {{- range list "ZOO_SERVER_" "ZOO_QUORUM_SERVER_" -}}
     {{- $users := include "ringkeeper.secretValue" (list $ (get $new (print . "USERS")) true) -}}
     {{- $passwords := include "ringkeeper.secretValue" (list $ (get $new (print . "PASSWORDS")) true) -}}

@@ -168,6 +168,10 @@ the next rendering will find it again.
   {{- fail "Your own zoo.cfg wins over `settings`: write them into it." -}}
 {{- else if and .derived.isOldImage (or .diagnosticMode.enabled .backup.schedule) -}}
   {{- fail "diagnosticMode and backup need an image of 0.4 or later: raise image.tag." -}}
+{{- else if and .diagnosticMode.enabled .derived.set (not .persistence.enabled) -}}
+  {{- fail "Without persistence, diagnosticMode would erase the data: it replaces every pod while none serves." -}}
+{{- else if and .backup.schedule (not (regexMatch "^@|^\\s*(\\S+\\s+){4}\\S+\\s*$" .backup.schedule)) -}}
+  {{- fail "backup.schedule needs five fields, as in `0 */6 * * *`, or a name such as @daily." -}}
 {{- else if and .backup.schedule (not .derived.hasSuper) (not .scaling.existingSecret) -}}
   {{- fail "With your own zoo.cfg, backups need the password of its super user: set scaling.existingSecret." -}}
 {{- end -}}

@@ -1,4 +1,19 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
+{{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap }}
+{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList (and $d.serves $d.reconfig))) }}
+{{- /* This revision cannot change the members, and a rollback to it renders no check. */}}
+{{- $counts := list (printf "%d-members/scaling-false" $d.count) }}{{ $variables := list }}
+{{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
+  {{- $counts = append $counts (printf "%d-members/scaling-true" $d.count) }}
+  {{- if $d.serves }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
+{{- end }}
+{{- range list "count" "reconfig" }}
+  {{- $variables = append $variables (dict "name" . "valueFrom" (dict "configMapKeyRef" (dict "name" (print $d.name "-members") "key" . "optional" true))) }}
+{{- end }}
+{{- $variables = append $variables (dict "name" "RUNNING_LINKS" "value" "$(count)-members/scaling-$(reconfig)") }}
+{{- $steps := list (dict "name" "count" "words" (concat (list "container" "check") $counts) "env" $variables) }}
+{{ include "ringkeeper.job" (list $ (dict "name" "count" "component" "scaling" "retries" 0 "steps" $steps "hook" "pre-rollback")) }}
+{{- end }}
 {{- if $d.serves }}
 {{- /* A name of a pod that does not exist yet would stay in the DNS cache as missing. */}}
 {{- $service := printf "%s.%s.svc.%s:%v" $d.name $d.namespace $v.clusterDomain $v.service.ports.client }}
@@ -8,10 +23,11 @@
 {{- $members := print $d.name "-members" }}{{ $checks := list }}{{ $before := list }}{{ $after := list }}
 
 {{- if not $d.isOldImage }}
-  {{- /* The new image reads the new settings. Their Secrets may not exist yet. */}}
+  {{- /* The new image reads the new settings. Their Secrets may not exist yet, so what depends on logins is left out. */}}
   {{- $variables := list (dict "name" "ZOO_SERVERS" "value" (include "ringkeeper.servers" .)) }}{{ $words := list "container" "check" }}
   {{- range include "ringkeeper.wholeEnvironment" . | fromYamlArray }}
-    {{- if and .value (not (contains "$(" .value)) (not (regexMatch "^ZOO_(SERVERS|ENABLE_.*AUTH)$|_FILE$" .name)) }}{{ $variables = append $variables . }}{{ end }}
+    {{- $needsMore := or $v.extraEnvVarsCM $v.extraEnvVarsSecret (regexMatch "(?i)sasl|enforce|\\$\\(" (print .name .value)) }}
+    {{- if and .value (not $needsMore) (not (regexMatch "^ZOO_(SERVERS|ENABLE_.*AUTH)$|_FILE$" .name)) }}{{ $variables = append $variables . }}{{ end }}
   {{- end }}
   {{- if and (gt (int $d.count) 1) (not (or $v.configuration $v.existingConfigmap)) }}
     {{- $running := dict "configMapKeyRef" (dict "name" $members "key" "links" "optional" true) }}

@@ -41,7 +41,7 @@ pub fn check(links: &[String]) -> Result<(), Refusal> {
     {
         let text = format!(
             "pods with {new} could not join the running ones, which have {running}. Change tls.quorum and auth.quorum one mode \
-             at a time; for other ports or names, set replicaCount=0 first [RK1508]"
+             at a time; for other ports or names, set replicaCount=0 first; change the members by an upgrade [RK1508]"
         );
         return Err(Refusal { text, exit_code: 2 });
     }

@@ -60,7 +60,7 @@ enum Task {
     },
     /// For the chart: generate what is missing in Secrets of this pod's namespace.
     Secrets {
-        /// A JSON object with a recipe for each Secret.
+        /// A recipe for each Secret, as the chart renders them.
         recipes: String,
     },
 }
