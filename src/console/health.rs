@@ -62,7 +62,7 @@ const CHECKS: &[Check] = &[
     ("Full tree", Level::Bad, full_tree, "RingkeeperTreeIsFull", "Delete znodes, or raise ringkeeper.treeMemoryMb."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
     ("Connection storm", Level::Warning, storm, "RingkeeperConnectionStorm", "Restart no member. The storm ends by itself."),
-    ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "Raise the limit of open files, or the connection throttle."),
+    ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "A storm (RK4025 in the log) ends by itself. Otherwise raise the limit of open files, or the connection throttle."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
     ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Restart no member. Correct the key store or the trust store."),
@@ -159,7 +159,10 @@ fn sessions(observed: &Observations<'_>) -> Verdict {
 }
 
 fn storm(observed: &Observations<'_>) -> Verdict {
-    Some((true, format!("{} TLS handshakes were refused in the last minute", observed.refused(0)?)))
+    Some((
+        true,
+        format!("{} TLS handshakes were refused in the last minute", observed.refused(0).filter(|count| *count >= 10)?),
+    ))
 }
 
 fn refusals(observed: &Observations<'_>) -> Verdict {

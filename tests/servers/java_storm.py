@@ -14,7 +14,8 @@ COUNT = 1000
 def test_a_fleet_of_java_clients_gets_back_in(ensemble):
     Desk(three := ensemble(3, start=False, tick=2000))
     certificate = secure(three, "rsa:4096")
-    options = ["client.secure=true", "clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty", f"ssl.trustStore.location={certificate}"]
+    options = ["client.secure=true", "clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
+               f"ssl.trustStore.location={certificate}"]
     command = ["java", "-Xmx1g", "-Xss256k", *(f"-Dzookeeper.{it}" for it in options), "-cp", servers.classpath("apache39"),
                Path(__file__).with_name("Fleet.java"), ",".join(f"127.0.0.1:{it.secure[1]}" for it in three.members), str(COUNT)]
     with three, subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as java:

@@ -18,7 +18,8 @@ import isolated  # noqa: E402
 import relay  # noqa: E402
 
 # The kind of each ensemble, and its settings.
-KINDS = {"Apache": ("apache39", ""), "ringkeeper": ("ringkeeper", ""), "with `earlyCommit`": ("ringkeeper", "ringkeeper.earlyCommit=true\n")}
+KINDS = {"Apache": ("apache39", ""), "ringkeeper": ("ringkeeper", ""),
+         "with `earlyCommit`": ("ringkeeper", "ringkeeper.earlyCommit=true\n")}
 LOADS = {
     "a lone write on the leader": lambda it: f"-s {it.leader().where} --workload write -c 1 --keys 100",
     "a lone write on a follower": lambda it: f"-s {it.followers()[0].where} --workload write -c 1 --keys 100",

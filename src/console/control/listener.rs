@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep, timeout};
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::LazyConfigAcceptor;
 
 use super::{Control, Machines, routes};
 
@@ -103,7 +103,7 @@ const REFUSALS_AT_ONCE: u64 = 4;
 
 impl Connection {
     /// Begun work is finished first, or a storm would evict each caller before its answer. But a newcomer still gets the
-    /// share of its address, and this host's operator always gets in.
+    /// share of its address, and this host comes before all others.
     fn outranks(&self, newcomer: IpAddr, all: &[IpAddr]) -> bool {
         let count = |address| all.iter().filter(|it| **it == address).count();
         let is_owed = count(newcomer) + 1 < count(self.from) || newcomer.is_loopback() && !self.from.is_loopback();
@@ -171,8 +171,9 @@ async fn detect_protocol(
     let stream = TimedWrites { stream, idle_timeout: port.idle, stalled: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
+            let hello = timeout(port.idle, LazyConfigAcceptor::new(Default::default(), stream)).await??;
             is_served.store(true, Relaxed);
-            let stream = timeout(port.idle, TlsAcceptor::from(keys().for_callers()).accept(stream)).await??;
+            let stream = timeout(port.idle, hello.into_stream(keys().for_callers())).await??;
             let shown = stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
             serve(
                 stream,

@@ -4,6 +4,7 @@
 //! With a listening socket for each core (SO_REUSEPORT) the kernel would choose by a hash. With ten clients some cores
 //! might get none.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::AtomicUsize;
@@ -126,6 +127,8 @@ pub struct Acceptor {
     pending: bool,
     /// When the last turn began, if it has left connections waiting.
     behind_since: Option<Instant>,
+    /// The hosts that have last got spare descriptors, the newest first.
+    spared: VecDeque<(IpAddr, Instant)>,
     last_warning: Option<Instant>,
     left_out: u64,
 }
@@ -138,8 +141,9 @@ const ACCEPTS_PER_TURN: usize = 8;
 const ACCEPT_MICROS: u64 = 300;
 const ACCEPTS_PER_TURN_MAX: usize = 256;
 
-/// The last descriptors are for probes and operators. Remote TLS clients hold theirs longest, and get only half.
+/// The last descriptors are for probes and operators. Other hosts get only half, and each a few per second.
 const SPARE_DESCRIPTORS: usize = 32;
+const SPARES_PER_SECOND: usize = 8;
 const RAISE_LIMIT: &str = "raise the limit of open files (ulimit -n, LimitNOFILE=)";
 
 /// The pause when there are no more file descriptors, in milliseconds (RT-85).
@@ -196,6 +200,7 @@ impl Acceptor {
             retry,
             pending: true,
             behind_since: None,
+            spared: VecDeque::new(),
             last_warning: None,
             left_out: 0,
         })
@@ -286,9 +291,12 @@ impl Acceptor {
             self.warn_throttled(now, "RK4002", || {
                 format!("new sessions are refused for lack of descriptors; {RAISE_LIMIT}")
             });
-            if free == 0 || free <= spare / 2 && arrival.tls_mode != TlsMode::Plain && !peer.ip().is_loopback() {
+            let had = self.spared.iter().filter(|(ip, at)| *ip == peer.ip() && now.mono.millis_since(*at) < 1_000);
+            if free == 0 || !peer.ip().is_loopback() && (free <= spare / 2 || had.count() >= SPARES_PER_SECOND) {
                 return sockets::abort(&arrival.stream);
             }
+            self.spared.push_front((peer.ip(), now.mono));
+            self.spared.truncate(SPARE_DESCRIPTORS * SPARES_PER_SECOND);
         }
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
             sockets::abort(&arrival.stream);

@@ -13,6 +13,8 @@ const BUSY_MAX: usize = 32;
 /// A newcomer counts as busy until its first requests can be there, and is no newcomer after a second.
 const ARRIVING_MS: u64 = 10;
 const NEW_MS: u64 = 1_000;
+/// One is let in so often in any case, so that an address with all places shuts no other out.
+const TRICKLE_MS: u64 = 50;
 const WATCHED_MAX: usize = 256;
 
 pub struct Pacing<Client> {
@@ -61,7 +63,8 @@ impl<Client: Copy> Pacing<Client> {
             (busy, surplus) = (busy + usize::from(is_busy), surplus.saturating_sub(1));
             is_busy || age_ms < NEW_MS && surplus == 0
         });
-        if self.is_on() { BUSY_MAX.saturating_sub(busy) } else { usize::MAX }
+        let is_due = self.newcomers.last().is_none_or(|(_, since)| now.millis_since(*since) >= TRICKLE_MS);
+        if self.is_on() { BUSY_MAX.saturating_sub(busy).max(is_due.into()) } else { usize::MAX }
     }
 }
 

@@ -246,7 +246,7 @@ impl ClientSockets {
             in_flight: false,
             stage: match tls_mode {
                 _ if is_spare => Stage::Spare,
-                TlsMode::Plain if self.handshakes.pacing.is_on() => Stage::Paced,
+                TlsMode::Plain | TlsMode::Either if self.handshakes.pacing.is_on() => Stage::Paced,
                 _ => Stage::Admitted,
             },
         };
@@ -335,11 +335,7 @@ impl ClientSockets {
                     take_mail(machine, out);
                     let state = match conn.secure {
                         Some(_) => self.take_records(id, bytes, machine, now, out),
-                        None if conn.stage == Stage::Paced && bytes[0] == 0 => {
-                            conn.stage = Stage::Waiting;
-                            self.handshakes.enter_plain(id, conn.peer, bytes, now.mono);
-                            StreamState::Open
-                        }
+                        None if conn.must_wait(bytes) => self.handshakes.enter_plain(id, conn, bytes, now.mono),
                         None => conn.deliver(id, bytes, machine, now, out),
                     };
                     if state == StreamState::Ended {

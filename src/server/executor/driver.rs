@@ -251,8 +251,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let polled = self.poll();
         let quiescing = phase >= Phase::Quiescing;
         self.saw_all_quiet = quiescing && self.stop.all_quiet();
-        let mut busy = false;
-        let mut read_all = true;
+        let (mut busy, mut read_all) = (false, true);
 
         if let Some(shard) = &mut self.shard {
             let out = &mut self.shard_out;

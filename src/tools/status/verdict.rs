@@ -383,7 +383,7 @@ fn of_balance(observed: &Observed, found: &mut Findings) {
                 (100 * (count - even) / count, server.admin.as_ref().map_or(8080, |it| it.address.at.port));
             let next = format!(
                 "On its host, move {percentage} % of them; their sessions survive: `curl -H 'Authorization: ip' -d \
-                 '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. With logins or TLS: `ringkeeper help storms`"
+                 '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. With logins, TLS or admin.serverAddress: `ringkeeper help storms`"
             );
             found.add(Level::Warning, Some(server), format!("holds {count} of {all} connections: an imbalance"), next);
         }

@@ -108,8 +108,10 @@ impl Handshakes {
     }
 
     #[cold]
-    pub fn enter_plain(&mut self, id: ConnId, peer: IpAddr, bytes: &[u8], now: Instant) {
-        self.room.enter(peer, (id, Some(bytes.into())), now);
+    pub(super) fn enter_plain(&mut self, id: ConnId, conn: &mut Conn, bytes: &[u8], now: Instant) -> StreamState {
+        conn.stage = Stage::Waiting;
+        self.room.enter(conn.peer, (id, Some(bytes.into())), now);
+        StreamState::Open
     }
 
     pub fn on_tick(&mut self, now: Instant) {
@@ -138,6 +140,12 @@ impl Handshakes {
 }
 
 impl Conn {
+    /// A session begins with a length. A four-letter word never waits.
+    #[inline]
+    pub(super) fn must_wait(&self, bytes: &[u8]) -> bool {
+        self.stage == Stage::Paced && bytes[0] == 0
+    }
+
     /// Whether the client has gone, or closed its side, before it could finish a handshake.
     pub(super) fn has_given_up(&self) -> bool {
         self.ended && (self.stage == Stage::Waiting || self.secure.as_ref().is_some_and(|secure| secure.awaits_hello()))

@@ -180,6 +180,9 @@ impl ClientSockets {
             if bytes[0] != HANDSHAKE && secure.tls_mode == TlsMode::Either {
                 conn.secure = None;
                 machine.allow_lending(id);
+                if conn.must_wait(bytes) {
+                    return self.handshakes.enter_plain(id, conn, bytes, now.mono);
+                }
                 return conn.deliver(id, bytes, machine, now, out);
             }
             if bytes[0] != HANDSHAKE {
