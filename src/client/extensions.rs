@@ -15,6 +15,7 @@ pub struct Abilities {
     pub has_keeper_writes: bool,
 }
 
+/// The reply to [`Client::children_page`].
 #[derive(Debug)]
 pub struct ChildrenPage {
     pub names: Vec<String>,
@@ -44,8 +45,8 @@ impl Client {
         })
     }
 
-    /// Up to `limit` children behind the name `after`, in the order of their names' bytes.
-    #[doc(hidden)]
+    /// Up to `limit` children behind the name `after`, in the order of their names' bytes. Apache closes the connection
+    /// at this request.
     pub fn children_page(&self, path: &str, after: &str, limit: usize, details: Details) -> Pending<ChildrenPage> {
         let (path, limit) = (self.options().server_path(path).into(), i32::try_from(limit).unwrap_or(i32::MAX));
         let asked = Page { path, after: after.into(), limit, details };

@@ -64,3 +64,4 @@ pub use start::log::Log;
 pub use start::reload::Source;
 pub use start::serve::{Booted, PeerSetup, ServeError, Setup, serve};
 pub use start::signals::spawn_without_signals;
+pub use start::test_server::TestServer;

@@ -153,6 +153,17 @@ impl Bulk {
         self.tasks.push((job, Box::new(move |lane| Box::pin(work(lane)))));
     }
 
+    /// The directories stay locked until every task has ended.
+    pub fn hold(&mut self, lock: &Arc<super::files::Lock>) {
+        for (job, task) in std::mem::take(&mut self.tasks) {
+            let lock = lock.clone();
+            self.add(job, async move |lane| {
+                task(lane).await;
+                drop(lock);
+            });
+        }
+    }
+
     /// Adds a task that takes requests, and wakes `executor` when it has news. `work` must return when the channel is
     /// closed.
     pub fn serve<Request: Send + 'static, Reply: Send + 'static>(

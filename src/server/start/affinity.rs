@@ -37,7 +37,7 @@ impl Background {
             }
         };
         if let Err(error) = std::thread::Builder::new().name("placement".into()).spawn(check) {
-            tracing::warn!(code = "RK1302", %error, "the placement of threads is not checked");
+            tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks CPU affinity");
         }
         Some(Background {
             before,

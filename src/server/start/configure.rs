@@ -30,8 +30,9 @@ use super::host::{Gauge, Host, user_name};
 use super::log::Log;
 use super::reload::{Reloader, Source};
 use super::serve::{Booted, Extras, ServeError, Setup, serve_with};
+use super::signals::StopSignals;
 use super::{history, http};
-use crate::clients::accept::{TlsMode, ipv6_exists};
+use crate::clients::accept::{ConnectionLimits, TlsMode, ipv6_exists};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::HandshakeRules;
 use crate::disk::audit_log::AuditLog;
@@ -75,23 +76,13 @@ fn boot_and_serve(
     let members_keys = config.members_tls().map(open).transpose()?;
     let kerberos = open_logins(config)?;
     let setup = Setup {
-        places: places(placement),
-        listen: addresses(config),
         keyring: clients_keys.clone(),
         kerberos: kerberos.clone(),
-        backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
-        keepalive: config.client.tcp_keep_alive,
-        http_descriptors: http::descriptors(config),
         admission: reloader.admission.clone(),
-        data_dir: config.journal.data_dir.clone(),
-        data_log_dir: config.journal.data_log_dir.clone(),
-        force_sync: config.journal.force_sync,
-        slow_write_ms: config.journal.fsync_warning_threshold_ms,
-        spin_micros: u64::from(config.cores.spin_before_park_us),
-        engine: config.cores.engine,
         host: reloader.board.clone(),
         trail: audit_log.cloned(),
         peers: peer_setup(config, members_keys.clone()),
+        ..plain_setup(config, places(placement))
     };
     let dirs = DataDirs::new(&config.journal.data_dir, &config.journal.data_log_dir);
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
@@ -99,6 +90,7 @@ fn boot_and_serve(
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let board = setup.host.clone();
     let extras = Extras {
+        stopper: None,
         handshake_rules: HandshakeRules::new(config),
         stop_delay_ms: config.stop_delay_ms(),
         packs_journal: config.journal.pack_journal,
@@ -118,19 +110,19 @@ fn boot_and_serve(
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
                 && let Err(error) = first.certificates.start_trials(keyring, machines.clone())
             {
-                tracing::warn!(code = "RK1302", %error, "no thread for it: members' certificates are not checked in advance");
+                tracing::warn!(code = "RK1302", %error, "cannot start the thread that checks members' certificates");
             }
             // A member may need new certificates to serve anybody at all.
             for (keyring, tls) in [(clients_keys, &config.client.secure.tls), (members_keys, &config.quorum.secure.tls)]
             {
                 if let Some(Err(error)) = keyring.map(|keyring| keyring.watch(tls.clone())) {
-                    tracing::warn!(code = "RK1302", %error, "no thread for it: certificates stay as they were at the start");
+                    tracing::warn!(code = "RK1302", %error, "cannot start the certificate reload thread");
                 }
             }
             let read = || boot(dirs, found, config, kerberos.as_deref(), shard_count, now);
             let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
             if let Err(error) = history::start(config, &machines, &effective, &board) {
-                tracing::warn!(code = "RK1302", %error, "cannot start the history's thread: the purge spares no history");
+                tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
                 booted.replica.spare_history(false);
             }
             // The first client may come before the first tick.
@@ -142,6 +134,50 @@ fn boot_and_serve(
             reloader.start();
         },
         |_, _| audit_log.into_iter().for_each(|audit_log| audit_log.on_started()),
+    )
+}
+
+/// For a standalone server without keys.
+fn plain_setup(config: &Config, places: Vec<Place>) -> Setup {
+    Setup {
+        places,
+        listen: addresses(config),
+        keyring: None,
+        kerberos: None,
+        backlog: config.client.listen_backlog.map_or(DEFAULT_BACKLOG, |backlog| backlog as i32),
+        keepalive: config.client.tcp_keep_alive,
+        http_descriptors: http::descriptors(config),
+        admission: Arc::new(ConnectionLimits::new(config)),
+        data_dir: config.journal.data_dir.clone(),
+        data_log_dir: config.journal.data_log_dir.clone(),
+        force_sync: config.journal.force_sync,
+        slow_write_ms: config.journal.fsync_warning_threshold_ms,
+        spin_micros: u64::from(config.cores.spin_before_park_us),
+        engine: config.cores.engine,
+        host: Arc::default(),
+        trail: None,
+        peers: None,
+    }
+}
+
+/// Runs a server with one executor until a byte comes on `stopper`. It starts no thread that outlives it.
+pub(super) fn run_embedded(
+    config: &Config,
+    stopper: std::os::fd::OwnedFd,
+    ready: impl FnOnce(ringkeeper_console::control::CallSender<Replica, replica::Effects>),
+) -> Result<(), ServeError> {
+    let (found, calls) = (DirectoryState::in_directories(config).map_err(ServeError::Boot)?, Cell::new(None));
+    serve_with(
+        plain_setup(config, vec![Place { cpu: None, replica: true, shard: Some(0), may_spin: false }]),
+        Extras { stopper: Some(StopSignals::from_socket(stopper)), ..Extras::default() },
+        |dirs, now| {
+            let mut booted = boot(dirs, &found, config, None, 1, now).map_err(ServeError::Boot)?;
+            booted.replica.spare_history(false);
+            booted.replica.on_host(Host::new(config, dirs, Vec::new()).facts());
+            Ok(booted)
+        },
+        |replica, _| calls.set(Some(replica)),
+        |_, _| ready(calls.take().expect("the machines are connected first")),
     )
 }
 

@@ -40,7 +40,7 @@ impl Log {
             THREAD.get_or_init(gettid);
             ask_for_short_slices(); // A line that waits for a CPU is lost if the process is killed.
             LINES.write_on(&mut io::stderr(), |dropped| {
-                tracing::warn!(code = "RK1305", dropped, "log lines were dropped: standard error did not take them");
+                tracing::warn!(code = "RK1305", dropped, "log lines were dropped: standard error was blocked");
             });
         })?;
         IS_DETACHED.store(true, Relaxed);

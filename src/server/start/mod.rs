@@ -7,6 +7,7 @@
 //! | `directories.rs` | decides whether the server may start on its directories |
 //! | `serve.rs` | takes the lock, binds the ports, starts the executors, waits for the end |
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
+//! | `test_server.rs` | a server inside the process of a user's tests |
 //! | `session_secret.rs` | the secret behind a standalone server's session passwords |
 //! | `affinity.rs` | the CPUs of the threads that are no executors |
 //! | `certificates.rs` | trial handshakes with the other members, and the earliest expiry |
@@ -34,3 +35,4 @@ pub mod serve;
 mod session_secret;
 #[allow(unsafe_code)]
 pub mod signals;
+pub mod test_server;

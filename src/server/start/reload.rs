@@ -58,7 +58,7 @@ impl Reloader {
             })
         };
         if let Err(error) = start() {
-            tracing::warn!(code = "RK6020", %error, "no thread for it: SIGHUP will not change any setting");
+            tracing::warn!(code = "RK6020", %error, "cannot start the reload thread: SIGHUP is ignored");
         }
     }
 

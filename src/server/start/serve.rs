@@ -228,6 +228,8 @@ pub fn serve<S: ShardMachine, R: ReplicaMachine>(
 /// What a server with a configuration has beyond its [`Setup`].
 #[derive(Default)]
 pub(super) struct Extras {
+    /// For a server inside another program, in place of the process's signals. Such a server unlocks its directories.
+    pub stopper: Option<StopSignals>,
     pub handshake_rules: HandshakeRules,
     pub stop_delay_ms: i64,
     pub packs_journal: bool,
@@ -247,24 +249,19 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
     ready: impl FnOnce(&[(SocketAddr, TlsMode)], &IoBackend),
 ) -> Result<(), ServeError> {
-    let signals = StopSignals::take().map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
+    let is_embedded = extras.stopper.is_some();
+    let signals = extras.stopper.map_or_else(StopSignals::take, Ok);
+    let signals = signals.map_err(|error| ServeError::Start(format!("cannot take signals: {error}")))?;
     let descriptors = descriptors::make_room();
     let dirs = DataDirs::new(&setup.data_dir, &setup.data_log_dir);
     let Some(lock) = lock_when_room(&dirs, &signals)? else { return Ok(()) };
     let cannot_start = |error: io::Error| ServeError::Start(error.to_string());
     let monitor = LossMonitor::new(&dirs).map_err(cannot_start)?;
-    let mut listeners = Vec::new();
-    for &(address, tls_mode) in &setup.listen {
-        let listener = listen(address, setup.backlog, setup.keepalive.into());
-        listeners.push((listener.map_err(|error| ServeError::Listen { address, error })?, tls_mode));
-    }
+    let listeners = bind_for_clients(&setup)?;
     let addresses: Vec<(SocketAddr, TlsMode)> =
         listeners.iter().filter_map(|(listener, tls_mode)| Some((listener.local_addr().ok()?, *tls_mode))).collect();
-    let peer_listeners = match bind_for_peers(&setup, &signals)? {
-        Some(peer_listeners) => peer_listeners,
-        None => return Ok(()), // Told to stop while it waited for a port.
-    };
-    if !setup.force_sync {
+    let Some(peer_listeners) = bind_for_peers(&setup, &signals)? else { return Ok(()) };
+    if !setup.force_sync && !is_embedded {
         tracing::warn!(
             code = "RK2107",
             "forceSync=no: what clients are told is written may be lost when the machine loses power"
@@ -275,7 +272,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     let writer_log = writer_log.transpose().map_err(cannot_start)?;
     // A write may be under way however this function ends. No other server may have the directories until the last
     // thread of this process is gone.
-    std::mem::forget(lock);
+    let lock = std::mem::ManuallyDrop::new(Arc::new(lock));
     let slow_write = Duration::from_millis(setup.slow_write_ms);
     let disk = DiskSettings {
         dirs,
@@ -285,7 +282,8 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
         packs: extras.packs_journal,
         journal_cpus: extras.journal_cpus,
     };
-    let mut plan = Plan::build(&setup, booted, listeners, peer_listeners, disk, descriptors).map_err(cannot_start)?;
+    let mut plan =
+        Plan::build(&setup, booted, listeners, peer_listeners, disk, &lock, descriptors).map_err(cannot_start)?;
     plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log = writer_log.clone());
     let shards = plan.assignments.iter_mut().flat_map(|it| &mut it.shard);
     shards.for_each(|it| it.sockets.set_handshake_rules(extras.handshake_rules.clone()));
@@ -318,6 +316,9 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     }
     writer_log.iter().for_each(|log| log.finish());
     monitor_handle.finish();
+    if is_embedded {
+        unlock(std::mem::ManuallyDrop::into_inner(lock));
+    }
     // The monitor's last check may have found the cause of a halt.
     stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
 }
@@ -347,6 +348,22 @@ fn abandon(stop: &Stop, threads: &[JoinHandle<()>]) {
     stop.enter(Phase::Halted);
     let since = clock::now().mono;
     while !threads.iter().all(JoinHandle::is_finished) && clock::now().mono.millis_since(since) < ABANDON_MS {
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
+fn bind_for_clients(setup: &Setup) -> Result<Vec<ClientListener>, ServeError> {
+    let bind = |&(address, tls_mode): &(SocketAddr, TlsMode)| {
+        let listener = listen(address, setup.backlog, setup.keepalive.into());
+        Ok((listener.map_err(|error| ServeError::Listen { address, error })?, tls_mode))
+    };
+    setup.listen.iter().map(bind).collect()
+}
+
+/// Waits for the tasks that still work on files.
+fn unlock(lock: Arc<Lock>) {
+    let since = clock::mono();
+    while Arc::strong_count(&lock) > 1 && clock::mono().millis_since(since) < STOP_MS {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -387,7 +404,7 @@ fn wait_for_end(
                 tracing::info!(delay_ms, "told to stop; serving until ringkeeper.stopDelayMs is over");
                 signals.wait(&stop.bell, Some(delay_ms)).map_err(failed)?;
             }
-            tracing::info!("stopping: no new connections, what was taken in is being written");
+            tracing::info!("stopping: refusing new connections, and finishing pending writes");
             stop.enter(if stop.phase() == Phase::Running { Phase::Leaving } else { Phase::Quiescing });
             wait_for_rest(signals, stop)?;
             break;
@@ -515,6 +532,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         listeners: Vec<ClientListener>,
         peer_listeners: PeerListeners,
         disk: DiskSettings,
+        lock: &Arc<Lock>,
         descriptors: u64,
     ) -> io::Result<Plan<S, R>> {
         let places = &setup.places;
@@ -584,6 +602,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             audit_log: setup.trail.clone(),
             writer_log: None,
         });
+        bulk.hold(lock);
         bulk.start(setup.engine != EnginePreference::Epoll)?;
         Ok(Plan { stop, assignments, says: booted.says })
     }

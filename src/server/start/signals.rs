@@ -25,6 +25,11 @@ impl StopSignals {
         Ok(StopSignals { signals: take(&[libc::SIGINT, libc::SIGTERM], libc::SFD_NONBLOCK)? })
     }
 
+    /// Takes no signals. Each byte on `socket` counts as one.
+    pub fn from_socket(socket: OwnedFd) -> StopSignals {
+        StopSignals { signals: socket }
+    }
+
     /// Waits for a signal, and takes it, or until `other` is readable.
     pub fn wait(&self, other: impl AsFd, timeout_ms: Option<i64>) -> io::Result<Woken> {
         let timeout = timeout_ms.map(|ms| Timespec { tv_sec: ms / 1000, tv_nsec: ms % 1000 * 1_000_000 });
