@@ -8,7 +8,7 @@ use clap::Args;
 use ringkeeper_auth::tls::{Context, PeerKind, Settings};
 use ringkeeper_client::Options;
 use ringkeeper_config::{Config, ConfigError, HttpPort, Request};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -20,18 +20,30 @@ pub struct HealthArgs {
     /// Wait up to this long for the server to serve, like 30s or 5m.
     #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
     pub wait: u64,
+
+    /// Print the result as JSON, also a negative one.
+    #[arg(long)]
+    pub json: bool,
 }
 
 /// Errors: why the server does not serve.
 pub fn run(args: &HealthArgs) -> Result<(), String> {
+    let answer = wait(args);
+    match &answer {
+        Ok(state) if args.json => println!("{}", json!({ "ok": true, "state": state })),
+        Err(why) if args.json => println!("{}", json!({ "ok": false, "error": why })),
+        Ok(state) => println!("{state}"),
+        Err(_) => {}
+    }
+    answer.map(drop)
+}
+
+fn wait(args: &HealthArgs) -> Result<String, String> {
     let (began, mut said_at) = (Instant::now(), 0);
     loop {
         let (answer, waited) = (ask(args), began.elapsed().as_secs());
         match answer {
-            Ok(state) => {
-                println!("{state}");
-                return Ok(());
-            }
+            Ok(state) => return Ok(state),
             Err(why) if waited >= args.wait => return Err(format!("{why} [RK1505]")),
             Err(why) if waited >= said_at + 2 => {
                 eprintln!("waiting, {waited} s: {why}");

@@ -395,3 +395,18 @@ def test_the_route_for_backups_hides_what_the_history_hides(operated, setting):
     with one[1].connect() as client:
         zxid = client.create("/clés", b"secret")[1].czxid
     assert http(one[1], f"/backup/transactions?after={zxid - 1:#x}")[0] == 410
+
+
+def test_the_checks_answer_in_json(operated, tmp_path):
+    desk, three = operated(3)
+    desk.run("backup", "save", backup := tmp_path / "backup")
+
+    def answers(code, *wait):
+        commands = ["health", three[1].cfg, *wait[::2]], ["ok-to-stop", 2, *wait], ["backup", "verify", backup]
+        return [json.loads(line) for words in commands for line in desk.run(*words, "--json", code=code).splitlines() if line[:1] == "{"]
+
+    health, stop, verify = answers(0, "--wait", "--timeout", "60")
+    assert health["ok"] and stop == {"ok": True, "stopping": [2], "in_step": [1, 3]} and verify["znodes"] > 0
+    three[1].stop()
+    backup.write_bytes(b"junk")
+    assert [(it["ok"], "[RK" in it["error"] or str(backup) in it["error"]) for it in answers(1)] == [(False, True)] * 3

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use ringkeeper_wire::base::Zxid;
+use serde_json::{Value, json};
 
 use super::contents::Contents;
 use super::directory::{self, Part, Replayed};
 use super::log::Flaw;
-use super::{at, is_standard, say};
+use super::{at, is_standard, note, say};
 use crate::operate::records::utc;
 use crate::shell::text::plural;
 
@@ -16,14 +17,26 @@ use crate::shell::text::plural;
 pub struct VerifyArgs {
     /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
+
+    /// Print the result as JSON, also a negative one; the report goes to standard error
+    #[arg(long)]
+    json: bool,
 }
 
-pub fn run(VerifyArgs { backup }: &VerifyArgs) -> Result<ExitCode, String> {
-    if !is_standard(backup) && backup.is_dir() { directory(backup) } else { file(backup) }?;
-    Ok(ExitCode::SUCCESS)
+pub fn run(VerifyArgs { backup, json }: &VerifyArgs) -> Result<ExitCode, String> {
+    let say: fn(&str) = if *json { note } else { say };
+    let found = if !is_standard(backup) && backup.is_dir() { check_directory(backup, say) } else { file(backup, say) };
+    if *json {
+        super::say(&found.clone().unwrap_or_else(|why| json!({ "ok": false, "error": why })).to_string());
+    }
+    found.map(|_| ExitCode::SUCCESS)
 }
 
-fn file(path: &Path) -> Result<(), String> {
+fn summary(Contents { zxid, tree, ensemble, .. }: &Contents) -> Value {
+    json!({ "ok": true, "zxid": zxid.to_string(), "znodes": tree.znode_count(), "identity": ensemble.identity })
+}
+
+fn file(path: &Path, say: fn(&str)) -> Result<Value, String> {
     let contents = Contents::load(path)?;
     contents.compare_digests().map_err(at(path))?;
     say(&format!("The backup is whole: {contents}."));
@@ -35,7 +48,7 @@ fn file(path: &Path) -> Result<(), String> {
         Some(digest) => format!("Its digest is the one that the server had, {digest:x}."),
         None => "Its checksums are right. It has no digest to compare.".to_owned(),
     });
-    Ok(())
+    Ok(summary(&contents))
 }
 
 /// A time without a gap.
@@ -48,6 +61,10 @@ struct Range {
 
 /// Prints which moments can be restored. Errors: the backup is damaged.
 pub fn directory(path: &Path) -> Result<(), String> {
+    check_directory(path, say).map(drop)
+}
+
+fn check_directory(path: &Path, say: fn(&str)) -> Result<Value, String> {
     let parts = directory::parts(path)?;
     let (mut ranges, mut faults, mut newest) = (Vec::<Range>::new(), Vec::new(), None);
     for (index, part) in parts.iter().enumerate() {
@@ -60,14 +77,14 @@ pub fn directory(path: &Path) -> Result<(), String> {
                 continue;
             }
         };
-        faults.extend(check_end(part, &replayed, parts.get(index + 1)).err());
+        faults.extend(check_end(part, &replayed, parts.get(index + 1), say).err());
         replayed.clock_warning().inspect(|warning| say(&format!("warning: {warning}")));
         let Replayed { start, contents, mut transactions, .. } = replayed;
         let before = ranges.pop_if(|range| start.continues && range.last == start.zxid);
         transactions += before.as_ref().map_or(0, |range| range.transactions);
         let from = before.map_or_else(|| start.moment(), |range| range.from);
         ranges.push(Range { from, to: contents.moment(), last: contents.zxid, transactions });
-        newest = Some((contents.to_string(), contents.ensemble));
+        newest = Some((contents.to_string(), summary(&contents), contents.ensemble));
     }
     for (index, Range { from, to, transactions, .. }) in ranges.iter().enumerate() {
         let lead = if index == 0 { "Every moment" } else { "After a gap, every moment" };
@@ -75,17 +92,18 @@ pub fn directory(path: &Path) -> Result<(), String> {
     }
     directory::lone_snapshot_warning(path)?.inspect(|warning| say(warning));
     match newest {
-        Some((newest, ensemble)) if faults.is_empty() => {
+        Some((newest, mut summary, ensemble)) if faults.is_empty() => {
             say(&format!("The backup is whole: {newest}. Every digest is the one that the server had."));
             say(&format!("It is of {ensemble}."));
-            Ok(())
+            summary["gaps"] = json!(ranges.len() - 1);
+            Ok(summary)
         }
         _ => Err(format!("the backup is damaged:\n  {}", faults.join("\n  "))),
     }
 }
 
 /// Errors: the backup has had more behind this log's end.
-fn check_end(part: &Part<'_>, replayed: &Replayed, next: Option<&Part<'_>>) -> Result<(), String> {
+fn check_end(part: &Part<'_>, replayed: &Replayed, next: Option<&Part<'_>>, say: fn(&str)) -> Result<(), String> {
     let (end, log) = (replayed.contents.zxid, part.log());
     let next = next.and_then(|next| next.start().ok());
     match (&replayed.flaw, next) {

@@ -83,6 +83,10 @@ pub struct OkToStopArgs {
     #[arg(value_name = "ID")]
     ids: Vec<i64>,
 
+    /// Print the answer as JSON, also a negative one.
+    #[arg(long)]
+    json: bool,
+
     /// Wait until it is safe to stop. Takes no value: --timeout sets the limit.
     #[arg(long)]
     wait: bool,
@@ -338,6 +342,20 @@ fn cannot_ask(why: impl std::fmt::Display) -> String {
 
 /// Errors: the answer is no, or there is none.
 pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
+    let answer = await_spare_quorum(args);
+    match &answer {
+        Ok([ids, left]) if args.json => {
+            println!("{}", serde_json::json!({ "ok": true, "stopping": ids, "in_step": left }))
+        }
+        Err(why) if args.json => println!("{}", serde_json::json!({ "ok": false, "error": why })),
+        Ok([ids, left]) => println!("ok to stop server {}: {} are in step and a quorum", listed(ids), listed(left)),
+        Err(_) => {}
+    }
+    answer.map(drop)
+}
+
+/// Returns the members that may stop, and the voters that are in step without them.
+fn await_spare_quorum(args: &OkToStopArgs) -> Result<[Vec<i64>; 2], String> {
     let mut ensemble = EnsembleClient::new(args.connect.options().map_err(cannot_ask)?);
     let mut deadline = Deadline::at_most(if args.wait { args.timeout } else { 0 });
     loop {
@@ -358,8 +376,7 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
                     Err(why) => format!("without server {}, {why}", listed(&ids)),
                     Ok(()) => {
                         let left = roll.view.voters().filter(|id| roll.acknowledges(*id) && !ids.contains(id));
-                        println!("ok to stop server {}: {} are in step and a quorum", listed(&ids), listed(left));
-                        return Ok(());
+                        return Ok([ids.iter().map(|id| id.0).collect(), left.map(|id| id.0).collect()]);
                     }
                 }
             }
