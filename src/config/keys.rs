@@ -426,7 +426,7 @@ pub static KEYS: &[Key] = &[
     key("nio.*", Property, "", Pointless(UNREAD, THREADS), "Java NIO details"),
     key("commitProcessor.*", Property, "", Pointless(UNREAD, THREADS), "Apache's pipeline"),
     key("maxResponseCacheSize", Property, "400", Pointless(UNREAD, "replies are encoded straight from the tree, nothing is cached"), "cached getData replies"),
-    key("maxGetChildrenResponseCacheSize", Property, "400", Pointless(UNREAD, "replies are encoded straight from the tree, nothing is cached"), "cached getChildren replies"),
+    key("maxGetChildrenResponseCacheSize", Property, "400", Pointless(UNREAD, "the cache of long listings is limited by memory, not by a count"), "cached getChildren replies"),
     key("intBufferStartingSizeBytes", Property, "1024", Pointless(UNREAD, "buffers grow as needed"), "starting buffer"),
     key("watchManagerName", Property, "WatchManager", Pointless(UNREAD, "there is one watch table"), "watch table class"),
     key("watcherClean*", Property, "", Pointless(UNREAD, "watches are removed as soon as their connection closes"), "watch cleaner"),

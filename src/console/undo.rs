@@ -140,7 +140,7 @@ async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
         done += count;
     }
     let (to, from) = (then.zxid, user.address.ip());
-    tracing::info!(?path, %to, writes = done, %from, "a visitor of the console has undone changes");
+    tracing::info!(?path, %to, writes = done, %from, "a console user undid changes");
     Ok(Json(json!({ "summary": plan.summary() })))
 }
 

@@ -113,7 +113,7 @@ fn authenticate(console: &Console, credentials: &str, from: IpAddr) -> Result<Ve
     }
     static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
     if let Some(left_out) = locked(&console.state.refusals).allow(base::Instant(FIRST.elapsed().as_micros() as u64)) {
-        tracing::warn!(code = "RK4004", peer = %from, left_out, "a visitor of the console gives a wrong SASL password");
+        tracing::warn!(code = "RK4004", peer = %from, left_out, "a console login failed: wrong SASL password");
     }
     Err(forbidden("the login file has no such user with this password"))
 }

@@ -65,7 +65,7 @@ async fn outcome<T: Send + 'static>(
         let seconds = began.elapsed().as_secs();
         if seconds >= said + 2 {
             said = seconds;
-            tracing::info!(seconds, "{what} is on its way to disk");
+            tracing::info!(seconds, "{what} is being written to disk");
         }
         sleep(Duration::from_millis(20)).await;
     }

@@ -253,7 +253,7 @@ impl Liveness {
             let (silent_ms, no_quorum_ms) = (now.mono.millis_since(own.touches[2]), now.mono.millis_since(lease.led));
             tracing::warn!(
                 code = "RK4021", peer = %c.peer, session = %c.session, silent_ms, no_quorum_ms, left_out,
-                "closing a client's connection: its session may expire without this server's knowing"
+                "closing a client's connection: the leader has not confirmed its session in time"
             );
         }
         clients.disconnect(Close { conn, abort }, out);

@@ -88,7 +88,7 @@ impl LoginHandler<'_> {
         if keeps_failed && !is_required {
             if let Some(left_out) = self.clients.fault_log.allow(now.mono) {
                 let (peer, session) = (c.peer, c.session);
-                tracing::warn!(code = "RK4004", %peer, %session, reason, left_out, "a client cannot log in, and stays without rights");
+                tracing::warn!(code = "RK4004", %peer, %session, reason, left_out, "a client's login failed; it stays connected without that identity");
             }
             return self.answer_sasl(conn, xid, None, None, out);
         }

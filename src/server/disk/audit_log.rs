@@ -183,7 +183,7 @@ impl AuditLog {
             self.is_full.store(false, Relaxed);
             if self.lost() > reported_lost && errors.allow(clock::now().mono).is_some() {
                 reported_lost = self.lost();
-                tracing::error!(code = "RK2201", lost = reported_lost, "clients did what the audit log does not tell");
+                tracing::error!(code = "RK2201", lost = reported_lost, "audit entries were dropped");
             }
         }
     }

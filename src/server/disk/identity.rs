@@ -160,7 +160,7 @@ pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
         tracing::error!(
             code = "RK2004",
             why,
-            "this member's disk is damaged: it has no vote until a leader has healed it"
+            "this member's disk is damaged: it has no vote until it has copied the leader's data"
         );
         // The tree is empty, and tells nothing of the data.
         label.identity = before.and_then(|before| before.identity);
@@ -185,7 +185,7 @@ fn refuse_a_members_data(dirs: &DataDirs, label: Option<&Label>) -> Result<(), I
         return Err(IdentityError::MembersData { folder: dirs.snapshot_folder().into() });
     }
     if has_epoch && label.is_none() {
-        tracing::warn!(code = "RK2006", "this data was once a member's: it is a standalone server's from now on");
+        tracing::warn!(code = "RK2006", "a member's data is now served standalone");
     }
     Ok(())
 }

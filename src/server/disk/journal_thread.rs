@@ -124,7 +124,7 @@ impl Writer {
                 code = "RK2101",
                 took_ms = took.as_millis() as u64,
                 bytes,
-                "a journal write took long; clients wait for it, so give the journal a disk of its own (dataLogDir)"
+                "slow journal write; clients wait for it, so give the journal a disk of its own (dataLogDir)"
             );
         }
         written.map_or_else(|error| DiskNews::Failed(error.to_string()), |()| DiskNews::Landed(batch.id))

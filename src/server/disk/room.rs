@@ -96,7 +96,7 @@ impl SpaceMeter {
         }
         if order.drops_earlier {
             let paths = self.dirs.history_files().earlier_folders();
-            doomed.push((SetAside { paths, is_replaced: false }, "the disk is running out of room"));
+            doomed.push((SetAside { paths, is_replaced: false }, "the disk is nearly full"));
         }
         let helps = |it: &SetAside| self.folders().iter().zip(order.discards_on).any(|(at, on)| on && it.lies_in(at));
         doomed.extend(all.into_iter().find(helps).map(|it| (it, "the disk is short of room")));

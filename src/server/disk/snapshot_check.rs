@@ -30,7 +30,7 @@ pub fn add(bulk: &mut Bulk, dirs: DataDirs, executor: Arc<Wake>) -> Port<Zxid, D
             let outcome = match check(&lane, dirs.snapshot_path(zxid), zxid).await {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
-                    tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is bad");
+                    tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is damaged");
                     Ok(false)
                 }
                 Err(SnapshotError::Io(error)) => Err(error),

@@ -250,7 +250,7 @@ fn keep_following(
                 Err(error) => {
                     failures = failures.wrapping_add(1);
                     if is_new && failures % (10 * ATTEMPTS_UNLOGGED) == ATTEMPTS_UNLOGGED {
-                        tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot listen where the new list of servers says; trying on");
+                        tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot bind the new address; retrying");
                     } else if !is_new && failures % LOOKUPS_LOGGED_EVERY == 2 {
                         tracing::warn!(code = "RK3010", %error, line = own.to_text(), "cannot listen where this server's own name points now; staying where it was");
                     }

@@ -484,7 +484,7 @@ impl Election {
             && self.view.is_voter(self.me)
         {
             self.has_repeated_round = true;
-            tracing::info!(leader = leader.0, round = self.round, "the elected server is gone: another round");
+            tracing::info!(leader = leader.0, round = self.round, "the elected leader is unreachable: voting again");
             self.begin_round(now, out);
         } else {
             self.decide(self.proposal, out);

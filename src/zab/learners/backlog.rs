@@ -132,7 +132,7 @@ impl Learners {
         let Some(learner) = self.links.get_mut(&link) else { return false };
         learner.stage = LinkStage::Acked;
         if learner.is_cut_short {
-            tracing::info!(server = %learner.server, "much was written during a synchronization: the learner connects again for the rest");
+            tracing::info!(server = %learner.server, "a learner fell behind during its synchronization, and connects again for the rest");
             self.remove(link);
             out.push(MasterEffect::Close { link }.into());
         }

@@ -109,7 +109,7 @@ impl Core {
                 self.storage.journal.on_rewound(end);
                 self.storage.lineage = LineageState::Same;
             }
-            Rewound::Refused(why) => tracing::info!(why, "the journal is not cut in place: a snapshot is written"),
+            Rewound::Refused(why) => tracing::info!(why, "cannot truncate the journal in place; writing a snapshot"),
             Rewound::Failed(what) => self.disk().on_disk_failed(&what, out),
         }
     }

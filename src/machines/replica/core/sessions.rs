@@ -61,7 +61,7 @@ impl Core {
             tracing::warn!(
                 code = "RK4005",
                 left_out,
-                "a client is hung up on: the disk is too far behind with the log; is it healthy?"
+                "a client was disconnected because journal writes lag; check the disk"
             );
         }
         self.answer_now(origin, AnswerKind::Hangup, out);
@@ -153,7 +153,7 @@ impl Core {
             left = left.saturating_sub(1 + self.tree.ephemeral_count_of(session));
             self.telemetry.metrics.count(Counter::StaleSessionsExpired);
             if let Some(left_out) = self.telemetry.session_log.allow(now.mono) {
-                tracing::info!(%session, left_out, "session expired: nothing was heard of its client for its timeout");
+                tracing::info!(%session, left_out, "session expired: its client was silent for the session timeout");
             }
             self.end_session(session, Xid::default(), AnswerKind::Hangup, now);
             on_expired(session, self.zxids.proposed);

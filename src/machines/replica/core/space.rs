@@ -292,7 +292,7 @@ impl DiskHandler<'_> {
                 } else if !std::mem::replace(&mut space.lack.snapshot, true) {
                     tracing::error!(
                         code = "RK2105",
-                        "a snapshot has found no room; nothing is lost, it is written when there is"
+                        "no disk space for a snapshot; nothing is lost, and it will be retried"
                     );
                 }
             }
@@ -547,7 +547,7 @@ impl Storage {
             tracing::warn!(
                 code = "RK2111",
                 disk, files, %oldest, snapshots_left,
-                "the disk is short of room: the oldest snapshots and journal files are deleted"
+                "disk space is low: the oldest snapshots and journal files are deleted"
             );
             let space = &mut self.snapshots.space;
             space.purges += 1;
@@ -595,14 +595,7 @@ impl Space {
                 true => "ringkeeper.purgeWhenFull=false, so the server will wait when it is full",
                 false => "old snapshots and journal files will be deleted to keep some",
             };
-            tracing::warn!(
-                code = "RK2110",
-                disk,
-                free_bytes,
-                own_bytes,
-                free_files,
-                "the disk is running out of room: {next}"
-            );
+            tracing::warn!(code = "RK2110", disk, free_bytes, own_bytes, free_files, "the disk is nearly full: {next}");
         }
     }
 
@@ -614,7 +607,7 @@ impl Space {
             _ => {
                 self.blocked = None;
                 if std::mem::take(&mut self.is_full) {
-                    tracing::info!("there is room on the disk again");
+                    tracing::info!("the disk has free space again");
                 }
                 return;
             }

@@ -299,11 +299,7 @@ impl Guard {
             Handshake::Outbound(outbound) => outbound.host.clone(),
             Handshake::Inbound(inbound) => inbound.from.to_string(),
         };
-        tracing::warn!(
-            code = "RK3007",
-            left_out,
-            "no SASL with {peer}, so the connection between members ends: {error}"
-        );
+        tracing::warn!(code = "RK3007", left_out, "SASL authentication with member {peer} failed: {error}");
     }
 
     /// Releases the effects that have waited for the proof. Returns whether the replica still wants news of the link.

@@ -125,7 +125,7 @@ impl Member {
         if op == OpCode::CreateSession && self.clients.is_id_taken(session, core) {
             // No learner asks twice: what it asks again in a new epoch was never ordered. Its client is disconnected.
             if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
-                tracing::warn!(code = "RK3206", %session, left_out, "a member has given a session id that is taken: refused");
+                tracing::warn!(code = "RK3206", %session, left_out, "refused a duplicate session id from a member");
             }
             return core.refuse(&remote_submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
         }

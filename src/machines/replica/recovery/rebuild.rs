@@ -301,11 +301,11 @@ fn newest_snapshot(
         });
         match loaded {
             Ok(loaded) if loaded.tree.digest() != loaded.digest => {
-                tracing::error!(code = "RK2103", %zxid, "a snapshot's tree has another digest than the one it was taken of");
+                tracing::error!(code = "RK2103", %zxid, "a snapshot's digest does not match its tree");
                 unusable.push(format!("snapshot of {zxid}: its digest does not fit its znodes"));
             }
             Ok(loaded) if loaded.zxid != *zxid => {
-                tracing::error!(code = "RK2103", %zxid, holds = %loaded.zxid, "a snapshot has the name of another one");
+                tracing::error!(code = "RK2103", %zxid, holds = %loaded.zxid, "a snapshot's file name does not match its zxid");
                 unusable.push(format!("snapshot of {zxid}: it holds that of {}", loaded.zxid));
             }
             Ok(loaded) => {

@@ -141,7 +141,11 @@ impl Member {
     pub(in super::super) fn give_up_hold(&mut self, why: &str, cx: &mut Context<'_>) {
         if self.hold.is_some() {
             if self.service() == Service::Everybody {
-                tracing::warn!(code = "RK3105", why, "clients have waited for a leader in vain, and are hung up on");
+                tracing::warn!(
+                    code = "RK3105",
+                    why,
+                    "no leader was elected in time: disconnecting the waiting clients"
+                );
             }
             self.disconnect_all(cx);
         }
@@ -160,7 +164,7 @@ impl Member {
         let Some(hold) = self.hold.take() else { return };
         assert!(hold.leads_to(epoch), "clients go on in an epoch that was not checked");
         let (waited_ms, held) = (cx.now.mono.millis_since(hold.began), self.held.len());
-        tracing::info!(waited_ms, held, "clients go on under the new leader");
+        tracing::info!(waited_ms, held, "serving the waiting clients under the new leader");
         let is_planned = hold.announced == Some(epoch);
         if !is_planned {
             cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);

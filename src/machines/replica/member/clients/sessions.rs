@@ -286,7 +286,7 @@ impl Clients {
             let telemetry = &mut cx.core.telemetry;
             telemetry.metrics.count(Counter::StaleSessionsExpired);
             if let Some(left_out) = telemetry.session_log.allow(cx.now.mono) {
-                tracing::info!(%session, left_out, "local session expired: nothing was heard of its client for its timeout");
+                tracing::info!(%session, left_out, "local session expired: its client was silent for the session timeout");
             }
             if let Some(origin) = owner {
                 disconnect(origin, role, cx);

@@ -108,7 +108,7 @@ impl Diagnostics {
             tracing::warn!(
                 code = "RK4020",
                 clients,
-                "clients were turned away in the last 5 s: this server could not serve them"
+                "clients were refused in the last 5 s: this server is not serving"
             );
         }
         if role.is_in_epoch() {

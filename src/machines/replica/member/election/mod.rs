@@ -66,7 +66,7 @@ impl Member {
         if Epoch::of(last) > current && self.may_vote && logs {
             // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
             // server is the voter that it was before (spec: quorum 1, 25 E-1).
-            tracing::warn!(code = "RK3202", %last, epoch = current.0, "cutting what belongs to an epoch never adopted");
+            tracing::warn!(code = "RK3202", %last, epoch = current.0, "truncating the transactions of an unfinished synchronization");
             return core.storage.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
         }
         core.zxids.proposed = last;

@@ -73,7 +73,7 @@ impl DiskStalls {
                 disk,
                 waited_ms,
                 state,
-                "the disk does not answer: nobody can count on this server"
+                "the disk is stalled: this member cannot acknowledge writes"
             );
         }
         elapsed_ms

@@ -314,7 +314,7 @@ impl Voting {
             return;
         }
         if identity.is_agreed {
-            tracing::info!(identity = %identity.id, "the data has the ensemble's identity from now on");
+            tracing::info!(identity = %identity.id, "adopted the ensemble's identity");
         }
         self.set_identity(identity, role);
     }

@@ -138,7 +138,7 @@ impl EpochChange {
         let are_back = !leader.is_synchronizing() && leader.are_all_synced(&self.told);
         let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back;
         if is_due {
-            tracing::info!(%last, "the epoch is used up: a new one begins");
+            tracing::info!(%last, "the zxid counter is exhausted: starting a new epoch");
         }
         is_due
     }

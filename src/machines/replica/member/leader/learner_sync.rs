@@ -217,7 +217,7 @@ impl LearnerSync {
         self.stretches.insert(link);
         self.unread.insert(link);
         self.reading_ms.get_or_insert(0);
-        tracing::info!(mode = "Diff", %after, %through, bytes_max, "looking for what a learner lacks on disk");
+        tracing::info!(mode = "Diff", %after, %through, bytes_max, "searching the journal for a learner's missing transactions");
         cx.out.stretches.push(StretchEffect::Read(order));
         cx.steps.master(|out| {
             learners.await_stretch(link, first.to_bytes());

@@ -103,7 +103,7 @@ impl Member {
         let orphans: Vec<SessionId> =
             core.tree.sessions_with_ephemerals().filter(|owner| !core.sessions.table.contains(*owner)).collect();
         for session in orphans {
-            tracing::warn!(code = "RK3204", %session, "ephemerals of a session that does not exist: closing it");
+            tracing::warn!(code = "RK3204", %session, "deleting the ephemeral znodes of a session that does not exist");
             core.end_session(session, Xid::default(), AnswerKind::Hangup, cx.now);
         }
         self.leases.on_relayed(cx.now.mono);

@@ -12,7 +12,7 @@ use crate::replica::member::role::Role;
 impl Member {
     pub(super) fn cut_behind(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.zxids.proposed, "synchronizing: cutting what was never committed");
+        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.zxids.proposed, "synchronizing: truncating uncommitted transactions");
         if to == core.storage.journal.last_durable() && to == core.zxids.proposed {
             return self.go_on_behind_cut(cx);
         }

@@ -117,7 +117,7 @@ impl Synchronization {
         if self.difference.is_none()
             && let Some(left_out) = core.telemetry.session_log.allow(now)
         {
-            tracing::warn!(code = "RK3201", %zxid, left_out, "the digest of Apache's leader differs from this tree's: going on");
+            tracing::warn!(code = "RK3201", %zxid, left_out, "the digest of Apache's leader differs from this tree's; still serving");
         }
         let difference = self.difference.get_or_insert(Difference {
             since: now,
