@@ -82,7 +82,7 @@ pub struct Plan {
     /// Transactions after which a leader begins a new epoch.
     pub epoch_txns_max: u32,
     /// How many members wait after an election, as ZooKeeper does.
-    pub foreign_count: usize,
+    pub apache_like_count: usize,
     /// The additional time for writing an epoch file, compared with a journal batch.
     pub epoch_file_us: u64,
     /// The size of a journal segment. It is mostly so small that a run fills several segments.
@@ -297,7 +297,7 @@ impl Plan {
             targeted_faults: rng.chance(400),
             busy: rng.chance(300),
             epoch_txns_max: if rng.chance(300) { rng.between(20, 150) as u32 } else { u32::MAX },
-            foreign_count: if rng.chance(300) { 1 } else { 0 },
+            apache_like_count: if rng.chance(300) { 1 } else { 0 },
             epoch_file_us: *rng.pick(&[0, 0, 60_000]),
             segment_bytes: *rng.pick(&SEGMENT_BYTES),
             doubts_empty_disks: rng.chance(500),
@@ -498,7 +498,7 @@ impl Plan {
             },
             election: ElectionSettings {
                 notification_interval_max_ms: self.vote_again_ms,
-                waits_always: member < self.foreign_count,
+                waits_always: member < self.apache_like_count,
                 ..ElectionSettings::default()
             },
             reconfig: self.reconfigs.then(|| ReconfigSettings {

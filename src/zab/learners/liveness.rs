@@ -59,7 +59,7 @@ impl Reports {
 pub(super) struct EndedLink {
     link: LinkId,
     server: ServerId,
-    is_foreign: bool,
+    is_plain_zab: bool,
     is_mixed: bool,
     since: Instant,
     serves_until: Instant,
@@ -87,7 +87,7 @@ impl Learners {
         for ended in self
             .ended
             .iter_mut()
-            .filter(|ended| ended.is_foreign && ended.server == learner.server && !learner.is_unlisted)
+            .filter(|ended| ended.is_plain_zab && ended.server == learner.server && !learner.is_unlisted)
         {
             ended.serves_until = ended.serves_until.min(self.clock.now());
         }
@@ -138,7 +138,7 @@ impl Learners {
         self.ended.push(EndedLink {
             link,
             server: learner.server,
-            is_foreign: learner.reports.ability() == Ability::PlainZab,
+            is_plain_zab: learner.reports.ability() == Ability::PlainZab,
             is_mixed,
             since: now,
             serves_until: self.serves_until(&learner.reports),

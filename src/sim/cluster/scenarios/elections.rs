@@ -13,7 +13,7 @@ const DEAF: LastingFault = LastingFault::Cut(false, true);
 
 #[test]
 fn a_candidate_sends_and_receives_nothing() {
-    scenario(&Plan { foreign_count: 3, ..calm() }, "a silent leader is dialled anew", Invariant(40), |s| {
+    scenario(&Plan { apache_like_count: 3, ..calm() }, "a silent leader is dialled anew", Invariant(40), |s| {
         s.let_lead(0)?;
         let epoch = s.epoch();
         s.restart(0)?;
@@ -30,7 +30,7 @@ fn a_candidate_sends_and_receives_nothing() {
 
 #[test]
 fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
-    scenario(&Plan { foreign_count: 3, ..calm() }, "one slow dial is no distance", Invariant(40), |s| {
+    scenario(&Plan { apache_like_count: 3, ..calm() }, "one slow dial is no distance", Invariant(40), |s| {
         s.let_lead(0)?;
         s.restart(1)?;
         s.until("member 1 dials", |s| s.network.dials.keys().any(|(caller, _)| *caller == 1))?;
