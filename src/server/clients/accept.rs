@@ -293,7 +293,7 @@ impl Acceptor {
             });
             let had = self.spared.iter().filter(|(ip, at)| *ip == peer.ip() && now.mono.millis_since(*at) < 1_000);
             if free == 0 || !peer.ip().is_loopback() && (free <= spare / 2 || had.count() >= SPARES_PER_SECOND) {
-                return sockets::abort(&arrival.stream);
+                return;
             }
             self.spared.push_front((peer.ip(), now.mono));
             self.spared.truncate(SPARE_DESCRIPTORS * SPARES_PER_SECOND);
