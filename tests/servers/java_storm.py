@@ -16,7 +16,8 @@ def test_a_fleet_of_java_clients_gets_back_in(ensemble):
     certificate = secure(three, "rsa:4096")
     options = ["client.secure=true", "clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty",
                f"ssl.trustStore.location={certificate}"]
-    command = ["java", "-Xmx1g", "-Xss256k", *(f"-Dzookeeper.{it}" for it in options), "-cp", servers.classpath("apache39"),
+    command = ["java", "-Xmx4g", "-XX:+ExitOnOutOfMemoryError", *(f"-Dzookeeper.{it}" for it in options),
+               "-cp", servers.classpath("apache39"),
                Path(__file__).with_name("Fleet.java"), ",".join(f"127.0.0.1:{it.secure[1]}" for it in three.members), str(COUNT)]
     with three, subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as java:
         def all_are_in():
@@ -31,6 +32,7 @@ def test_a_fleet_of_java_clients_gets_back_in(ensemble):
         for member in three.members:
             member.process.wait()
             member.launch(before=["taskset", "-c", str(min(os.sched_getaffinity(0)))])
-        epoch = metric(three.settle(), "ringkeeper_epoch")
+        three.settle()
+        epoch = metric(three.leader(), "ringkeeper_epoch")
         wait_for("the fleet is back", all_are_in, 180, 0.5)
         assert metric(three.leader(), "ringkeeper_epoch") == epoch
