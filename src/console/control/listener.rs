@@ -171,9 +171,12 @@ async fn detect_protocol(
     let stream = TimedWrites { stream, idle_timeout: port.idle, stalled: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
-            let hello = timeout(port.idle, LazyConfigAcceptor::new(Default::default(), stream)).await??;
-            is_served.store(true, Relaxed);
-            let stream = timeout(port.idle, hello.into_stream(keys().for_callers())).await??;
+            let handshake = async {
+                let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
+                is_served.store(true, Relaxed);
+                hello.into_stream(keys().for_callers()).await
+            };
+            let stream = timeout(port.idle, handshake).await??;
             let shown = stream.get_ref().1.peer_certificates().and_then(|chain| tls::Facts::of(chain.first()?));
             serve(
                 stream,
