@@ -25,7 +25,6 @@ pub trait Outside {
     /// An environment variable.
     fn variable(&self, name: &str) -> Option<String>;
     /// Why a host name has no address, in words that follow it.
-    #[doc(hidden)]
     fn why_unresolved(&self, _host: &str) -> &'static str {
         "cannot be resolved"
     }
@@ -65,7 +64,6 @@ pub fn assemble(request: &Request, outside: &dyn Outside) -> Result<Config, Conf
 }
 
 /// As [`assemble`], with all errors. If there are any, the configuration is good for its notices only.
-#[doc(hidden)]
 pub fn assemble_all(request: &Request, outside: &dyn Outside) -> (Config, Vec<ConfigError>) {
     let mut draft = Draft::new(Config::blank());
     match gather(&mut draft, request, outside) {

@@ -60,7 +60,6 @@ pub struct Member {
 }
 
 impl Member {
-    #[doc(hidden)]
     pub fn has_wildcard(&self) -> bool {
         self.addresses.iter().any(|at| at.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
     }
@@ -68,7 +67,6 @@ impl Member {
 
 /// The words of a warning, if a member that listens at `own` alone cannot be reached by `others`. `resolve` finds a
 /// host's address.
-#[doc(hidden)]
 pub fn out_of_reach(own: &[&str], others: &[&str], resolve: impl Fn(&str) -> Option<IpAddr>) -> Option<String> {
     let at = own.iter().map(|host| resolve(host).filter(IpAddr::is_loopback)).collect::<Option<Vec<_>>>()?;
     let far = others.iter().find(|host| resolve(host).is_some_and(|ip| !ip.is_loopback() && !ip.is_unspecified()))?;

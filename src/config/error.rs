@@ -23,7 +23,6 @@ pub enum Place {
 
 impl Place {
     /// For sorting: the lines of a file in their order, and last what has no line.
-    #[doc(hidden)]
     pub fn order(place: Option<&Place>) -> (bool, Option<(PathBuf, usize)>) {
         match place {
             Some(Place::Line { file, line }) => (false, Some((file.clone(), *line))),

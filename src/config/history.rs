@@ -43,12 +43,10 @@ pub fn history_bounds(effective: &[EffectiveSetting]) -> Bounds {
 }
 
 impl Config {
-    #[doc(hidden)]
     pub fn history_bounds(&self) -> Bounds {
         history_bounds(&self.effective)
     }
 
-    #[doc(hidden)]
     pub fn history_files(&self) -> HistoryFiles {
         HistoryFiles::new(&self.journal.data_dir, &self.journal.data_log_dir)
     }

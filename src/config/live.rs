@@ -114,70 +114,58 @@ impl Config {
     }
 
     /// Whether nobody has chosen a `snapCount`, not even the default's number. Then snapshots follow the tree's size.
-    #[doc(hidden)]
     pub fn snapshots_by_bytes(&self) -> bool {
         self.journal.snap_count == super::JournalConfig::default().snap_count
             && !self.effective.iter().any(|setting| setting.key == "snapCount" && setting.place.is_some())
     }
 
-    #[doc(hidden)]
     pub fn election_hold_ms(&self) -> u64 {
         let ms = super::value::parse_long(self.value("ringkeeper.electionHoldMs")).and_then(|ms| ms.try_into().ok());
         ms.unwrap_or(ringkeeper_wire::base::limits::ELECTION_HOLD_MS)
     }
 
-    #[doc(hidden)]
     pub fn leader_timeout_ms(&self) -> u64 {
         let ms = super::value::parse_long(self.value("ringkeeper.leaderTimeoutMs")).and_then(|ms| ms.try_into().ok());
         ms.unwrap_or(ringkeeper_wire::base::limits::LEADER_TIMEOUT_MS)
     }
 
-    #[doc(hidden)]
     pub fn leader_priority(&self) -> u8 {
         super::value::parse_long(self.value("ringkeeper.leaderPriority")).and_then(|it| it.try_into().ok()).unwrap_or(0)
     }
 
-    #[doc(hidden)]
     pub fn handshake_limit(&self) -> Option<usize> {
         let limit = super::value::parse_long(self.value("netty.server.outstandingHandshake.limit"))?;
         usize::try_from(limit).ok().filter(|limit| *limit > 0)
     }
 
-    #[doc(hidden)]
     pub fn drops_handshakes_early(&self) -> bool {
         self.value("netty.server.earlyDropSecureConnectionHandshakes").eq_ignore_ascii_case("true")
     }
 
     /// With TLS, the default is what one core signs with the slowest usual key.
-    #[doc(hidden)]
     pub fn drain_per_second(&self) -> u64 {
         let is_chosen = self.quorum.drain_per_second != super::QuorumConfig::default().drain_per_second
             || self.effective.iter().any(|it| it.key == "ringkeeper.drainPerSecond" && it.place.is_some());
         if self.client.secure.is_on() && !is_chosen { 200 } else { self.quorum.drain_per_second.into() }
     }
 
-    #[doc(hidden)]
     pub fn stop_delay_ms(&self) -> i64 {
         super::value::parse_long(self.value("ringkeeper.stopDelayMs")).unwrap_or(0)
     }
 
-    #[doc(hidden)]
     pub fn commits_early(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.earlyCommit")) == Some(true)
     }
 
-    #[doc(hidden)]
     pub fn has_linearizable_reads(&self) -> bool {
         super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
     }
 
-    #[doc(hidden)]
     pub fn withheld_keeper_flags(&self) -> ringkeeper_state::words::KeeperFlags {
         ringkeeper_state::words::KeeperFlags::parse(self.value("ringkeeper.withholdKeeperFlags")).unwrap_or_default()
     }
 
     /// `None`: no limit.
-    #[doc(hidden)]
     pub fn backup_bytes_per_second(&self) -> Option<NonZeroU64> {
         let mib = super::value::parse_long(self.value("ringkeeper.backupMbPerSecond"))?;
         NonZeroU64::new(u64::try_from(mib).ok()? << 20)

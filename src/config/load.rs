@@ -72,7 +72,6 @@ impl Outside for Starting {
 
 impl Config {
     /// As [`Config::load`], but waits for a name server that does not answer.
-    #[doc(hidden)]
     pub fn load_to_start(request: &Request) -> Result<Config, ConfigError> {
         let config = assemble(request, &Starting)?;
         config.startable().map(|()| config)
@@ -93,7 +92,6 @@ impl Config {
     }
 
     /// Looks up the names of members, which may take long: a warning if the others could not reach this one.
-    #[doc(hidden)]
     pub fn out_of_reach(&self) -> Option<String> {
         let ensemble = self.ensemble.as_ref().filter(|_| !self.quorum.quorum_listen_on_all_ips)?;
         let own: Vec<&str> = ensemble.own.addresses.iter().map(|at| &*at.host).collect();

@@ -45,7 +45,6 @@ pub struct ClientConfig {
     /// A jute string or buffer may be as long as `jute_max_buffer_bytes` plus this, at least 1024 (J-11).
     pub jute_max_buffer_extra_bytes: u32,
     /// The `jute.maxbuffer` that Apache has with these files, if zoo.cfg sets another one.
-    #[doc(hidden)]
     pub apache_max_buffer_bytes: Option<u32>,
     /// Server-wide requests in flight above which a connection with outstanding requests is no longer read (W-16).
     pub global_outstanding_limit: u32,

@@ -16,7 +16,6 @@ pub const OWN_LINE: &str = "ringkeeper.ownLine";
 pub(crate) const EVERYWHERE: &str = "quorumListenOnAllIPs";
 
 /// `before`, the content of zoo.cfg, for a server that goes on listening on all its addresses.
-#[doc(hidden)]
 pub fn listening_everywhere(before: &[u8]) -> Vec<u8> {
     properties::replace_settings(before, |key| key == EVERYWHERE, &[(EVERYWHERE, "true")])
 }

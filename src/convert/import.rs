@@ -92,7 +92,6 @@ pub fn import(
 }
 
 /// The last state in Apache's directories, and notes for the operator.
-#[doc(hidden)]
 pub fn read_apache(dir: &Path, log_dir: &Path) -> Result<(replica::State, Vec<String>), ConvertError> {
     let first = files::numbered(&files::apache_dir(log_dir), "log")?.first().map(|(zxid, _)| Zxid(*zxid));
     let options = ImportOptions { trust_empty: first.is_some_and(is_first_ever), ..ImportOptions::default() };
@@ -106,7 +105,6 @@ fn is_first_ever(zxid: Zxid) -> bool {
 }
 
 /// The tree in one of Apache's snapshots. It may be fuzzy.
-#[doc(hidden)]
 pub fn read_apache_snapshot(file: &Path) -> Result<Tree, ConvertError> {
     Ok(apache_snapshot::read(file, tree_rules(), &mut Progress::new(&mut |_| {}))?.tree)
 }
@@ -396,7 +394,6 @@ impl Replay {
 }
 
 /// Writes a snapshot of ours into `dir`. It is complete, or not there.
-#[doc(hidden)]
 pub fn write_snapshot(
     dir: &Path,
     head: &SnapshotHead,

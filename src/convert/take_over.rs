@@ -47,7 +47,6 @@ pub fn take_over(
 }
 
 /// As [`take_over`], with the options of the import.
-#[doc(hidden)]
 pub fn take_over_with(
     data_dir: &Path,
     data_log_dir: &Path,

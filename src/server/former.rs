@@ -3,21 +3,18 @@
 use crate::executor::sync::Bell;
 use crate::{Host, IoBackend, TlsMode};
 
-#[doc(hidden)]
 impl Bell {
     pub fn hear(&self) {
         self.clear();
     }
 }
 
-#[doc(hidden)]
 impl Host {
     pub fn set_client_port(&mut self, port: u16) {
         self.set_port(TlsMode::Plain, port);
     }
 }
 
-#[doc(hidden)]
 impl IoBackend {
     pub fn rehearse(wish: ringkeeper_config::EnginePreference) -> Result<Self, String> {
         Self::probe(wish)

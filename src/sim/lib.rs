@@ -14,7 +14,6 @@
 mod capacity;
 mod client;
 mod client_checker;
-#[doc(hidden)]
 pub mod cluster;
 mod commit;
 mod disk;
@@ -39,6 +38,5 @@ mod workload;
 mod write_model;
 
 pub use cluster::{Sabotage, Summary, run, run_alone};
-#[doc(hidden)]
 pub use run::Options;
 pub use run::{Invariant, Violation};

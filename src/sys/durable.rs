@@ -16,7 +16,6 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Adds to a file that has its name. A crash may leave a part of `bytes`, so a reader must be able to tell.
-#[doc(hidden)]
 pub fn append(mut file: &File, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_data()
@@ -33,14 +32,12 @@ pub struct Draft {
 
 impl Draft {
     /// A file for this user alone, under the name that [`temporary`] gives.
-    #[doc(hidden)]
     pub fn create(path: &Path) -> io::Result<Draft> {
         Draft::open(path, temporary(path), &private())
     }
 
     /// As [`Draft::create`], also for reading, and always a new inode: no write that is still on its way to an earlier
     /// file of that name can reach it.
-    #[doc(hidden)]
     pub fn fresh(path: &Path) -> io::Result<Draft> {
         let create = || Draft::open(path, temporary(path), private().read(true).create_new(true));
         match create() {
@@ -57,13 +54,11 @@ impl Draft {
         Ok(Draft { file: options.open(&temporary)?, temporary, path: path.into(), is_named: false })
     }
 
-    #[doc(hidden)]
     pub fn file(&self) -> &File {
         &self.file
     }
 
     /// The final name.
-    #[doc(hidden)]
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -75,7 +70,6 @@ impl Draft {
     }
 
     /// Gives the file its final name, durably.
-    #[doc(hidden)]
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         let folder = folder_of(&self.path).to_owned();
@@ -84,7 +78,6 @@ impl Draft {
     }
 
     /// Gives the file its final name. The kernel decides when that is durable (`forceSync=no`).
-    #[doc(hidden)]
     pub fn finish_unsynced(mut self) -> io::Result<()> {
         fs::rename(&self.temporary, &self.path)?;
         self.is_named = true;

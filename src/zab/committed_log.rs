@@ -58,7 +58,6 @@ impl CommittedLog {
     }
 
     /// A server with little memory keeps fewer bytes.
-    #[doc(hidden)]
     pub fn limit_bytes(&mut self, bytes: u64) {
         self.bytes_max = bytes.clamp(BYTES_MIN as u64, BYTES_MAX as u64) as usize;
         self.drop_oldest();
@@ -105,7 +104,6 @@ impl CommittedLog {
     }
 
     /// The transactions above `committed` turn out to have no quorum yet.
-    #[doc(hidden)]
     pub fn forget_above(&mut self, committed: Zxid) {
         while let Some((_, record)) = self.records.pop_back_if(|(zxid, _)| *zxid > committed) {
             self.bytes -= record.len();
@@ -165,7 +163,6 @@ impl CommittedLog {
 
     /// Where a learner's lineage leaves this one, if it ends with proposals that a later epoch has dropped. A ringkeeper
     /// can be told to cut there: if it lacks that transaction, it asks for a snapshot.
-    #[doc(hidden)]
     pub fn fork_of(&self, peer: Zxid) -> Option<Zxid> {
         let mut seams = self.seams.iter().copied().chain([(self.last, Zxid(i64::MAX))]);
         let (before, _) = seams.find(|(before, after)| *before < peer && peer < *after)?;

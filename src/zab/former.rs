@@ -8,7 +8,6 @@ use ringkeeper_wire::codec::succession::Home;
 use crate::sessions::Ability;
 use crate::{Election, ElectionEffect, Leader, LeaderEffect, Learner};
 
-#[doc(hidden)]
 impl Election {
     pub fn on_reach(&mut self, unreachable: BTreeSet<ServerId>, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.on_unreachable(unreachable, now, out);
@@ -19,14 +18,12 @@ impl Election {
     }
 }
 
-#[doc(hidden)]
 impl Learner {
     pub fn leader_lacks_leases(&self) -> bool {
         self.leader_ability() == Ability::PlainZab
     }
 }
 
-#[doc(hidden)]
 impl Leader {
     pub fn set_keeper_voters(&mut self, voters: BTreeSet<ServerId>) {
         voters.into_iter().for_each(|id| self.peers.note(id, Ability::LogsMoves));

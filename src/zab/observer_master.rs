@@ -190,7 +190,6 @@ impl ObserverMaster {
 
     /// Passes on the leader's answer to a later request for a lease, ahead of the data that waits for the link.
     /// `expiring`: as [`Learner::take_expiring`](crate::Learner::take_expiring) gives it.
-    #[doc(hidden)]
     pub fn grant(&mut self, link: LinkId, terms: Terms, expiring: Option<&[SessionId]>, out: &mut Vec<MasterEffect>) {
         if !self.learners.has(link) {
             return;

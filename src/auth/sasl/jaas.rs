@@ -35,7 +35,6 @@ pub fn parse(text: &str) -> Result<Sections, Wrong> {
 }
 
 /// As [`parse`], for the sections that are `used`. `property` has the values for `${name}`.
-#[doc(hidden)]
 pub fn parse_sections(text: &str, used: &[&str], property: Property<'_>) -> Result<Sections, Wrong> {
     read(text, &|name| used.contains(&name), property)
 }
@@ -43,7 +42,6 @@ pub fn parse_sections(text: &str, used: &[&str], property: Property<'_>) -> Resu
 type Property<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A property that Java sets by itself.
-#[doc(hidden)]
 pub fn of_java(name: &str, variable: impl Fn(&str) -> Option<String>) -> Option<String> {
     match name {
         "/" | "file.separator" => Some("/".to_owned()),

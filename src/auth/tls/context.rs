@@ -210,7 +210,6 @@ impl Context {
     }
 
     /// The earliest expiry in this server's chain, in seconds since 1970, and which certificate has it.
-    #[doc(hidden)]
     pub fn first_expiry(&self) -> (i64, String) {
         let (first, prefix) = (&self.first_to_expire, self.served.others.prefix());
         let place = if *first == self.served.certificate { "the certificate in" } else { "a CA in the chain of" };
@@ -218,7 +217,6 @@ impl Context {
     }
 
     /// [`Served::lines`], and one more if a CA expires before the served certificate.
-    #[doc(hidden)]
     pub fn lines(&self, now: i64) -> Vec<(bool, String)> {
         let (mut lines, (end, name)) = (self.served.lines(now), self.first_expiry());
         if end < self.served.certificate.valid.1 {
@@ -229,7 +227,6 @@ impl Context {
     }
 
     /// Certificates in the stores that Java may take, and that are refused here.
-    #[doc(hidden)]
     pub fn weaknesses(&self) -> &[String] {
         &self.weaknesses
     }

@@ -50,7 +50,6 @@ pub use names::Facts;
 pub use ringkeeper_wire::base::acl_names::is_x509_name as is_name;
 pub use session::{HANDSHAKE, Session, Took};
 pub use settings::{ClientAuth, PeerKind, Secret, Settings, StoreFile};
-#[doc(hidden)]
 pub use store::key_beside;
 pub use store::{Kind, Store, open, open_any};
 pub use suites::{Protocol, Suite};

@@ -151,7 +151,6 @@ impl Session {
     }
 
     /// The hosts in the other side's certificate.
-    #[doc(hidden)]
     pub fn hosts(&self) -> Vec<String> {
         let facts = self.tls.peer_certificates().and_then(|chain| Facts::of(chain.first()?));
         facts.map(|facts| facts.hosts).unwrap_or_default()

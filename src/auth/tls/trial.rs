@@ -22,13 +22,11 @@ type Shown = Arc<OnceLock<(String, bool)>>;
 
 impl Context {
     /// The subject and the issuer of this server's certificate.
-    #[doc(hidden)]
     pub fn label(&self) -> String {
         label(&self.chain[0])
     }
 
     /// As [`Session::dial`], and records the peer's certificate even if it is rejected. `None` unless opened for members.
-    #[doc(hidden)]
     pub fn trial(&self, address: IpAddr) -> Option<(Session, Shown)> {
         let (mut config, shown) = (ClientConfig::clone(self.dials.as_ref()?), Shown::default());
         let recorder = Recorder { trust: self.trust.clone()?, shown: shown.clone() };
@@ -39,7 +37,6 @@ impl Context {
 
     /// Why a member with the same settings and trust store would reject this one. `names`: the hosts in this member's
     /// line and their addresses; empty if they are unknown.
-    #[doc(hidden)]
     pub fn rejects_itself(&self, names: &[String]) -> Option<String> {
         let (trust, (own, above), now) = (self.trust.as_ref()?, self.chain.split_first()?, UnixTime::now());
         let unused = ServerName::from(IpAddr::from([0; 4]));

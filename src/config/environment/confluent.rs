@@ -61,7 +61,6 @@ const TLS: &[(&str, &str)] = &[
 ];
 
 /// The variables that are one setting each, with their settings.
-#[doc(hidden)]
 pub fn confluent_variables() -> impl Iterator<Item = (String, String)> {
     let tables = [("", "", SETTINGS), ("SSL_", "ssl.", TLS), ("SSL_QUORUM_", "ssl.quorum.", TLS)];
     tables.into_iter().flat_map(|(start, prefix, table)| {
@@ -71,7 +70,6 @@ pub fn confluent_variables() -> impl Iterator<Item = (String, String)> {
 
 impl Environment<'_> {
     /// The `-D` definitions in the variables of Kafka's start scripts. Files win over them.
-    #[doc(hidden)]
     pub fn kafka_flags(&mut self) -> Vec<Setting> {
         let mut settings = Vec::new();
         for variable in jvm::KAFKAS_NAMES {

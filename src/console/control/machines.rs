@@ -101,7 +101,6 @@ impl Machines {
     }
 
     /// The executors keep these up to date. To be called after [`Machines::connect`].
-    #[doc(hidden)]
     pub fn show_loads(&self, loads: Vec<Arc<Mutex<ExecutorLoad>>>) {
         if let Some(executors) = self.0.get() {
             executors.loads.get_or_init(|| loads);

@@ -57,7 +57,6 @@ impl RestoreLimits {
 }
 
 impl Replica {
-    #[doc(hidden)]
     pub fn restore_limits(&self) -> RestoreLimits {
         let (tree_bytes, indexes) = self.core.capacity.limit();
         RestoreLimits {
@@ -69,7 +68,6 @@ impl Replica {
     }
 
     /// Purges for a backup of this length. Returns whether it fits already. Errors: it never will, and nothing is purged.
-    #[doc(hidden)]
     pub fn make_room_for_backup(&mut self, bytes: u64, now: Now) -> Result<bool, String> {
         self.restore_limits().check_disk(bytes)?;
         self.core.storage.want_room(bytes, now);
@@ -77,7 +75,6 @@ impl Replica {
     }
 
     /// The times that the driver keeps for the gauges of backups and of the history.
-    #[doc(hidden)]
     pub fn recovery_points(&mut self) -> &mut RecoveryPoints {
         &mut self.core.telemetry.recovery_points
     }
@@ -95,7 +92,6 @@ impl Replica {
     }
 
     /// As [`Replica::take_snapshot`], but nothing goes to disk: that needs no room, and holds up no sync of the journal.
-    #[doc(hidden)]
     pub fn freeze(&self) -> (Frozen, SnapshotTicket) {
         let (core, zxid) = (&self.core, self.core.zxids.proposed);
         let ticket = SnapshotTicket { zxid, replacements: core.storage.replacements, is_for_disk: false };
@@ -123,7 +119,6 @@ impl Replica {
     }
 
     /// The journal's identity, the segment that `zxid` is in if it is anywhere, and all later ones.
-    #[doc(hidden)]
     pub fn journal_from(&self, zxid: Zxid) -> (u64, Vec<ringkeeper_state::journal::SegmentId>) {
         (self.core.storage.journal.identity(), self.core.storage.journal.segments_from(zxid))
     }

@@ -25,7 +25,6 @@ pub enum Ending {
 
 impl Replica {
     /// `by`: the identities of the super user who asks.
-    #[doc(hidden)]
     pub fn end_session(&mut self, session: SessionId, by: &AuthIds, now: Now, out: &mut Effects) -> Ending {
         let core = &mut self.core;
         match &mut self.member {
@@ -43,14 +42,12 @@ impl Replica {
     }
 
     /// Whether the ensemble has this session, with all proposals. `None`: this server has no leader.
-    #[doc(hidden)]
     pub fn has_session(&self, session: SessionId) -> Option<bool> {
         self.is_serving().then(|| self.core.sessions.table.contains(session))
     }
 
     /// Whether the session's end is committed. The caller keeps `gone_by` from one call to the next: the first zxid at
     /// which the session was seen to be gone. A new leader may bring it back.
-    #[doc(hidden)]
     pub fn has_session_ended(&self, session: SessionId, gone_by: &mut Option<Zxid>) -> bool {
         *gone_by = (self.has_session(session) == Some(false)).then(|| gone_by.unwrap_or(self.core.zxids.proposed));
         gone_by.is_some_and(|zxid| zxid <= self.core.zxids.committed)

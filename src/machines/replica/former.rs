@@ -5,7 +5,6 @@ use ringkeeper_wire::base::{Now, Zxid};
 
 use super::{Effects, Replica, TreeLimit};
 
-#[doc(hidden)]
 impl Replica {
     /// Has no effect: sabotages are in the simulated driver.
     pub fn sabotage(&mut self, _: (bool, bool)) {}

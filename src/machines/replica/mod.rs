@@ -110,7 +110,6 @@ impl Replica {
     }
 
     /// As [`Replica::retune`], with the settings that [`Settings`] lacks.
-    #[doc(hidden)]
     pub fn retune_all(&mut self, settings: AllSettings, now: Now) {
         self.take_live_settings(&settings);
         self.retune(settings.base, now);
@@ -160,19 +159,16 @@ impl Replica {
 
     /// The free space on the disk at the start. `boot`: the first effects, before they are carried out. Without this
     /// call the server knows nothing of free space.
-    #[doc(hidden)]
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.core.disk().begin_with_room(room, now, boot);
         self.core.disk().write_next(now, boot);
     }
 
     /// The next order about free space, to be carried out behind the disk effects so far.
-    #[doc(hidden)]
     pub fn take_room_order(&mut self) -> Option<RoomOrder> {
         self.core.storage.snapshots.space.take_order()
     }
 
-    #[doc(hidden)]
     pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {
             None => {
@@ -184,25 +180,21 @@ impl Replica {
     }
 
     /// Where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
-    #[doc(hidden)]
     pub fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
         self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
     }
 
     /// The address from which this member has last dialled another one.
-    #[doc(hidden)]
     pub fn on_own_address(&mut self, address: std::net::IpAddr) {
         self.member.iter_mut().for_each(|member| member.on_own_address(address));
     }
 
     /// The members' key, for the driver to keep, and to authenticate callers with.
-    #[doc(hidden)]
     pub fn members_key(&self) -> Option<&Key> {
         self.member.as_ref()?.key()
     }
 
     /// Once, before any news: the identity on a member's disk, and one for the case that it founds the ensemble.
-    #[doc(hidden)]
     pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
         match &mut self.member {
             Some(member) => member.on_identity(kept, fresh),
@@ -211,19 +203,16 @@ impl Replica {
     }
 
     /// The agreed identity of the data, also on a standalone server.
-    #[doc(hidden)]
     pub fn ensemble_id(&self) -> Option<EnsembleId> {
         self.identity().or(self.core.telemetry.standalone_identity)?.agreed()
     }
 
     /// A member's identity, for the driver to keep.
-    #[doc(hidden)]
     pub fn identity(&self) -> Option<Identity> {
         self.member.as_ref()?.identity()
     }
 
     /// The progress that is on disk now, for the driver to note beside the data. `None`: the last note stands.
-    #[doc(hidden)]
     pub fn note(&self) -> Option<ProgressNote> {
         let note = self.core.storage.journal_note()?;
         let Some(member) = self.member.as_ref().filter(|_| !self.core.storage.is_damaged()) else { return Some(note) };
@@ -232,13 +221,11 @@ impl Replica {
     }
 
     /// A member's accepted and current epoch.
-    #[doc(hidden)]
     pub fn epochs(&self) -> Option<(i64, i64)> {
         self.member.as_ref().map(|member| (member.epochs.accepted().0, member.epochs.current().0))
     }
 
     /// The version of a list of servers in the data that the configuration has nothing in common with.
-    #[doc(hidden)]
     pub fn disowned_list(&self) -> Option<i64> {
         self.member.as_ref()?.disowned_list()
     }
@@ -252,7 +239,6 @@ impl Replica {
     }
 
     /// Why a dial has come to nothing, for the log.
-    #[doc(hidden)]
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         self.member.iter_mut().for_each(|member| member.on_dial_failed(link, why));
     }
@@ -269,17 +255,14 @@ impl Replica {
 
     /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
     /// the second half.
-    #[doc(hidden)]
     pub fn reload_order(&self, what: Reload) -> ReloadOrder {
         self.core.storage.reload_order(&self.core.settings, what)
     }
 
-    #[doc(hidden)]
     pub fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(STANDALONE).on_reloaded(reloaded, &mut Turn { core: &mut self.core, now, out });
     }
 
-    #[doc(hidden)]
     pub fn on_rewound(&mut self, outcome: Rewound, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(STANDALONE).on_rewound(outcome, &mut Turn { core: &mut self.core, now, out });
     }

@@ -7,7 +7,6 @@ use super::Replica;
 
 impl Replica {
     /// Once, before any news. Without it nothing is noted, and learners get no notes from this server.
-    #[doc(hidden)]
     pub fn note_writers(&mut self, now: Now) {
         self.core.writers.switch_on();
         if self.member.is_none() {
@@ -16,14 +15,12 @@ impl Replica {
     }
 
     /// What the driver is to append to the files. `is_lost`: it needs the current run from its beginning.
-    #[doc(hidden)]
     pub fn take_writer_notes(&mut self, is_lost: bool) -> Option<Unsaved> {
         let last = self.last_settled();
         self.core.writers.take_unsaved(last, is_lost)
     }
 
     /// The newest notes, as the content of a file that comes behind all those on disk.
-    #[doc(hidden)]
     pub fn newest_writer_notes(&self) -> Vec<u8> {
         self.core.writers.as_file(self.last_settled())
     }

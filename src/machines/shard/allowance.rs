@@ -128,7 +128,6 @@ impl AllowanceShare {
 
 impl Shard {
     /// The same shard as one of several that lend each other memory for clients.
-    #[doc(hidden)]
     pub fn in_pool(mut self, pool: &Pool) -> Shard {
         self.clients.allowance.pool = Some((pool.clone(), 0));
         if self.settings.shard_count > 1 {

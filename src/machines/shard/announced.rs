@@ -70,7 +70,6 @@ impl Committed {
 
 impl Shard {
     /// `ringkeeper.withholdKeeperFlags`. The operations are still served.
-    #[doc(hidden)]
     pub fn withhold_flags(&mut self, flags: KeeperFlags) {
         self.committed.flags.withheld = flags;
     }

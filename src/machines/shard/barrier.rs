@@ -72,7 +72,6 @@ fn is_read(payload: &[u8]) -> bool {
 
 impl Shard {
     /// Whether the reads of all later connections are linearizable (`ringkeeper.linearizableReads`).
-    #[doc(hidden)]
     pub fn linearize_reads(&mut self, are_for_all: bool) {
         self.barriers.are_for_all = are_for_all;
     }

@@ -172,7 +172,6 @@ impl Shard {
     }
 
     /// As [`Shard::has_left`], which is the name in the library's interface.
-    #[doc(hidden)]
     pub fn has_deferred_work(&self) -> bool {
         !self.clients.budget.deferred.is_empty()
             || self.clients.watches.forgotten_count() > limits::WATCHES_AT_ONCE

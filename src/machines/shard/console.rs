@@ -99,7 +99,6 @@ impl Shard {
     }
 
     /// The paths that one session watches in a slice of the table, and where the next slice begins.
-    #[doc(hidden)]
     pub fn show_watches_of(&self, session: SessionId, from: u32) -> (Vec<(String, Mode)>, Option<u32>) {
         let mut found = Vec::new();
         let next = self.clients.watches.scan(from, limits::CONSOLE_SLICE, |watcher, path, mode| {

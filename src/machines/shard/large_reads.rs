@@ -41,7 +41,6 @@ enum Outcome {
 
 impl Shard {
     /// For the simulator, whose parents have few children.
-    #[doc(hidden)]
     pub fn sorting_from(mut self, children_min: usize) -> Shard {
         self.committed.listings.children_min = children_min;
         self

@@ -24,19 +24,16 @@ const LAST_COPIES_MAX: usize = 8;
 
 impl Shard {
     /// The driver will ask [`Shard::is_lending`] whenever this new connection is dirty.
-    #[doc(hidden)]
     pub fn allow_lending(&mut self, conn: ConnId) {
         self.clients.conns.get_mut(conn).into_iter().for_each(|c| c.may_lend = true);
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn is_lending(&self, conn: ConnId) -> bool {
         self.clients.conns.get(conn).is_some_and(|c| c.is_lending() && !c.is_withheld)
     }
 
     /// The output from the offset `sent` on, and then the lent reply, as much as is sent at a time.
-    #[doc(hidden)]
     pub fn lent(&self, conn: ConnId, sent: usize) -> Vec<IoSlice<'_>> {
         let Some(c) = self.clients.conns.get(conn) else { return Vec::new() };
         let Some(Sliced::Reply(reply)) = c.sliced.as_deref() else { return Vec::new() };
@@ -46,7 +43,6 @@ impl Shard {
     }
 
     /// The driver has emptied the output, and has sent `count` bytes of the lent reply. [`Shard::on_flushed`] follows.
-    #[doc(hidden)]
     pub fn on_lent_sent(&mut self, conn: ConnId, count: usize, now: Now) {
         if let Some(c) = self.clients.conns.get_mut(conn)
             && let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()

@@ -362,7 +362,6 @@ impl Clients {
 
 impl Shard {
     /// For the simulator: the output of a connection that waits for a new lease.
-    #[doc(hidden)]
     pub fn withheld_output(&mut self, conn: ConnId) -> Option<&mut Vec<u8>> {
         self.clients.conns.get_mut(conn).filter(|c| c.is_withheld).map(Conn::widened_output)
     }

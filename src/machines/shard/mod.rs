@@ -274,13 +274,11 @@ impl Shard {
     }
 
     /// Whether any client could get a session.
-    #[doc(hidden)]
     pub fn serves(&self) -> bool {
         self.gate.service != Service::Nobody
     }
 
     /// Counts an event of the driver's.
-    #[doc(hidden)]
     pub fn count(&mut self, counter: Counter) {
         self.counters.metrics.count(counter);
     }
@@ -318,7 +316,6 @@ impl Shard {
     }
 
     /// Whether the output holds no reply.
-    #[doc(hidden)]
     pub fn has_only_events(&self, conn: ConnId) -> bool {
         self.clients.conns.get(conn).is_some_and(|c| c.phase == Phase::Live && c.replies == Replies::None)
     }
@@ -366,13 +363,11 @@ impl Shard {
     }
 
     /// Whether the connection has requests that wait for this core's time.
-    #[doc(hidden)]
     pub fn is_deferred(&self, conn: ConnId) -> bool {
         self.clients.conns.get(conn).is_some_and(|c| c.is_deferred)
     }
 
     /// Whether the connection has requests under way while no leader answers this member.
-    #[doc(hidden)]
     pub fn waits_for_quorum(&self, conn: ConnId, now: Now) -> bool {
         self.liveness.is_stale(now.mono)
             && self.clients.conns.get(conn).is_some_and(|c| c.lease.is_some() && !c.queue.is_empty())

@@ -31,7 +31,6 @@ impl Shard {
     }
 
     /// As [`Shard::report`], for a caller who makes the [`WatchList`] in slices.
-    #[doc(hidden)]
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {

@@ -28,7 +28,6 @@ impl Clients {
 impl Shard {
     /// At a tick, the socket holds bytes that it could not send. `has_taken`: the client has taken some since the last
     /// call. Returns whether the connection has a session.
-    #[doc(hidden)]
     pub fn on_backlog(&mut self, conn: ConnId, has_taken: bool, now: Now, out: &mut Effects) -> bool {
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.phase == Phase::Live) else { return false };
         if self.liveness.is_expired(c, now.mono) {
@@ -42,7 +41,6 @@ impl Shard {
 
     /// For a connection that the driver is closing: when it must be reset if replies are still undelivered. `None`: its
     /// client believes in no session.
-    #[doc(hidden)]
     pub fn take_delivery_deadline(&mut self, conn: ConnId, now: Now) -> Option<Instant> {
         let noted = self.clients.delivery_deadlines.remove(&conn.slot).flatten();
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.phase == Phase::Live) else { return noted };

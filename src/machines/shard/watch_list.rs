@@ -38,7 +38,6 @@ pub struct WatchList {
 
 impl WatchList {
     /// `None` for a survey that lists no watches.
-    #[doc(hidden)]
     pub fn of(kind: SurveyKind) -> Option<WatchList> {
         matches!(kind, SurveyKind::WatchSummary | SurveyKind::Watches).then(|| WatchList {
             kind,
@@ -88,7 +87,6 @@ impl WatchList {
     }
 
     /// Puts a complete list into its shard's part of a survey.
-    #[doc(hidden)]
     pub fn fill(self, report: &mut ShardReport) {
         (report.watching_connections, report.watch_pairs) = (self.watches.len() as u64, self.pairs);
         report.watched_paths = self.watched_paths;
@@ -101,7 +99,6 @@ impl WatchList {
 impl Shard {
     /// Copies the next slice, and returns whether there is more. A list that outgrows what is left of the memory for
     /// clients is given up.
-    #[doc(hidden)]
     pub fn list_watches(&self, list: &mut WatchList) -> bool {
         let Some(from) = list.next else { return list.move_to_lists() };
         let room = self.clients.allowance.memory_bytes.saturating_sub(self.clients.memory());

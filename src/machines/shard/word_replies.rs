@@ -168,7 +168,6 @@ impl WordHandler<'_> {
 
 impl Shard {
     /// Whether more of an answer follows this connection's output. The kernel should not take much of it either.
-    #[doc(hidden)]
     pub fn reads_long_answer(&self, conn: ConnId) -> bool {
         self.clients.word_requests.replies.readers.contains_key(&conn)
     }

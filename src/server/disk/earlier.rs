@@ -11,7 +11,6 @@ use ringkeeper_sys::durable;
 use super::files::{DataDirs, error_with_advice};
 
 impl DataDirs {
-    #[doc(hidden)]
     pub fn history_files(&self) -> HistoryFiles {
         HistoryFiles::in_folders(self.snapshot_folder().into(), self.journal_folder().into())
     }

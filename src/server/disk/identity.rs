@@ -116,7 +116,6 @@ impl Label {
 
 impl DataDirs {
     /// Either folder's label speaks for both. Errors: they are of two ensembles, or cannot be read.
-    #[doc(hidden)]
     pub fn label(&self) -> Result<Option<Label>, IdentityError> {
         let labels =
             self.read_each(FILE, Label::parse).map_err(|(path, error)| IdentityError::Unreadable { path, error })?;
@@ -129,7 +128,6 @@ impl DataDirs {
         Ok(labels.into_iter().rev().max_by_key(|label| (label.agreed().is_some(), label.is_member)))
     }
 
-    #[doc(hidden)]
     pub fn write_label(&self, label: &Label) -> io::Result<()> {
         let text = label.text();
         let path_if_other = |folder: &std::path::Path| {
@@ -138,7 +136,6 @@ impl DataDirs {
         self.folders().filter_map(path_if_other).try_for_each(|path| durable::replace(&path, text.as_bytes()))
     }
 
-    #[doc(hidden)]
     pub fn forget_label(&self) -> io::Result<()> {
         self.folders().try_for_each(|folder| durable::remove(&folder.join(FILE)))
     }

@@ -64,7 +64,6 @@ impl DataDirs {
     }
 
     /// A damaged note proves nothing, and the data does not need it.
-    #[doc(hidden)]
     pub fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         self.read_each(NOTE, parse)
             .map_err(|(path, error)| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
@@ -81,7 +80,6 @@ impl DataDirs {
     }
 
     /// Replaces both notes durably.
-    #[doc(hidden)]
     pub fn write_note(&self, note: &ProgressNote) -> io::Result<()> {
         self.folders().try_for_each(|folder| NoteFile::new(folder).write(self, note))
     }

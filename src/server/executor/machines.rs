@@ -34,45 +34,33 @@ pub trait ShardMachine: Send + 'static {
     fn on_turn_end(&mut self, now: Now, out: &mut shard::Effects);
     fn has_left(&self) -> bool;
     fn is_half_answered(&self, conn: ConnId) -> bool;
-    #[doc(hidden)]
     fn is_deferred(&self, _conn: ConnId) -> bool {
         false
     }
-    #[doc(hidden)]
     fn waits_for_quorum(&self, _conn: ConnId, _now: Now) -> bool {
         false
     }
-    #[doc(hidden)]
     fn serves(&self) -> bool {
         true
     }
-    #[doc(hidden)]
     fn count(&mut self, _counter: Counter) {}
-    #[doc(hidden)]
     fn has_only_events(&self, _conn: ConnId) -> bool {
         false
     }
-    #[doc(hidden)]
     fn on_backlog(&mut self, _conn: ConnId, _has_taken: bool, _now: Now, _out: &mut shard::Effects) -> bool {
         false
     }
-    #[doc(hidden)]
     fn take_delivery_deadline(&mut self, _conn: ConnId, _now: Now) -> Option<Instant> {
         None
     }
-    #[doc(hidden)]
     fn allow_lending(&mut self, _conn: ConnId) {}
-    #[doc(hidden)]
     fn is_lending(&self, _conn: ConnId) -> bool {
         false
     }
-    #[doc(hidden)]
     fn lent(&self, _conn: ConnId, _sent: usize) -> Vec<IoSlice<'_>> {
         Vec::new()
     }
-    #[doc(hidden)]
     fn on_lent_sent(&mut self, _conn: ConnId, _count: usize, _now: Now) {}
-    #[doc(hidden)]
     fn reads_long_answer(&self, _conn: ConnId) -> bool {
         false
     }
@@ -92,11 +80,9 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects);
     /// `on_reload` in two halves, with the reading on another thread. `None`: the machine knows only `on_reload`, and
     /// its executor waits for the disk.
-    #[doc(hidden)]
     fn reload_order(&self, _what: Reload) -> Option<ReloadOrder> {
         None
     }
-    #[doc(hidden)]
     fn on_reloaded(&mut self, _reread: ReloadResult, _now: Now, _out: &mut replica::Effects) {}
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects);
     fn on_tick(&mut self, now: Now, out: &mut replica::Effects);
@@ -109,26 +95,20 @@ pub trait ReplicaMachine: Send + 'static {
         true
     }
     /// Why a dial came to nothing, in words for an operator. [`PeerNews::Closed`] of the link follows.
-    #[doc(hidden)]
     fn on_dial_failed(&mut self, _link: LinkId, _why: &str) {}
     /// Once, where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
-    #[doc(hidden)]
     fn on_keys(&mut self, _kept: Option<[u8; 32]>, _fresh: [u8; 32]) {}
-    #[doc(hidden)]
     fn on_own_address(&mut self, _address: std::net::IpAddr) {}
     /// The members' key, for the driver to keep, and to authenticate callers by.
-    #[doc(hidden)]
     fn members_key(&self) -> Option<&[u8; 32]> {
         None
     }
     /// The note and the identity, which the driver keeps beside the data.
-    #[doc(hidden)]
     fn ledger(&self) -> Ledger {
         Ledger::default()
     }
     /// News of the room on the disk. For a machine that does not know this method, a lack of room is a failure like any
     /// other.
-    #[doc(hidden)]
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         let what = "the disk is full".to_owned();
         match news {
@@ -137,37 +117,28 @@ pub trait ReplicaMachine: Send + 'static {
             _ => self.on_disk(DiskNews::Failed(what), now, out),
         }
     }
-    #[doc(hidden)]
     fn take_room_order(&mut self) -> Option<RoomOrder> {
         None
     }
-    #[doc(hidden)]
     fn take_succession(&mut self) -> Option<Succession> {
         None
     }
-    #[doc(hidden)]
     fn take_rewind(&mut self) -> Option<replica::RewindOrder> {
         None
     }
-    #[doc(hidden)]
     fn on_rewound(&mut self, _outcome: replica::Rewound, _now: Now, _out: &mut replica::Effects) {}
-    #[doc(hidden)]
     fn note_writers(&mut self, _now: Now) {}
-    #[doc(hidden)]
     fn take_writer_notes(&mut self, _is_lost: bool) -> Option<Unsaved> {
         None
     }
-    #[doc(hidden)]
     fn is_short_of_room(&self) -> bool {
         false
     }
 
     // Names of 0.1.0, for its callers.
-    #[doc(hidden)]
     fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut replica::Effects) {
         self.on_disk(DiskNews::Landed(batch), now, out);
     }
-    #[doc(hidden)]
     fn on_segment_ready(&mut self, segment: SegmentId, now: Now, out: &mut replica::Effects) {
         self.on_disk(DiskNews::SegmentReady(segment), now, out);
     }

@@ -86,7 +86,6 @@ impl Stop {
     }
 
     /// As [`Stop::halt`], for a reason that explains all others: it is the one reported.
-    #[doc(hidden)]
     pub fn halt_for_cause(&self, why: String) {
         *self.why.lock().unwrap_or_else(PoisonError::into_inner) = Some(why.clone());
         self.halt(why);

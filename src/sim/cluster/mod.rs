@@ -75,10 +75,8 @@ mod writers;
 
 use plan::Plan;
 use ringkeeper_machines::replica::Replica;
-#[doc(hidden)]
 pub use world::Cluster;
 
-#[doc(hidden)]
 pub use super::run::Options;
 use super::run::{Violation, run_traced};
 
@@ -234,7 +232,6 @@ pub fn run(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violati
 }
 
 /// As [`run`], but the only fault is that one leader after the other dies. In each run connections must survive that.
-#[doc(hidden)]
 pub fn run_elections(seed: u64, sabotage: Option<Sabotage>) -> Result<Summary, Box<Violation>> {
     // Few runs have a late learner that needs the leader's journal.
     let draw =

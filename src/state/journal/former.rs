@@ -4,7 +4,6 @@ use ringkeeper_wire::base::limits;
 
 use super::{Journal, JournalPosition};
 
-#[doc(hidden)]
 impl Journal {
     pub const SEGMENT_BYTES_MIN: u64 = limits::SEGMENT_BYTES_MIN;
 

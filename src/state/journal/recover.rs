@@ -121,7 +121,6 @@ impl Recovery {
 
     /// Refuses a journal that has neither its own first batch nor the snapshot's zxid. Otherwise the first record of any
     /// later epoch passes for the snapshot's successor, although zxids do not show where an epoch has ended.
-    #[doc(hidden)]
     pub fn demand_overlap(&mut self) {
         self.demands_overlap = true;
     }

@@ -30,13 +30,11 @@ impl Journal {
     }
 
     /// Whether a batch is on its way to the disk, or waits for it.
-    #[doc(hidden)]
     pub fn is_writing(&self) -> bool {
         self.in_flight.is_some() || !self.queue.is_empty()
     }
 
     /// A segment that is prepared, or on its way, has never been written: a new lineage may begin in it.
-    #[doc(hidden)]
     pub fn next_floor(&self) -> SegmentId {
         self.ready.or(self.preparing).unwrap_or(self.next_segment)
     }

@@ -87,13 +87,11 @@ fn shorten(batch: &Walked<'_>, to: Zxid) -> (Vec<u8>, u32, u64) {
 
 impl Journal {
     /// The place of the last batch, unless a write is under way.
-    #[doc(hidden)]
     pub fn last_batch(&self) -> Option<(SegmentId, BatchId)> {
         Some((self.lineage.landed_in.filter(|_| !self.is_writing())?, self.lineage.last_batch))
     }
 
     /// The writes of a [`Rewind`] are durable.
-    #[doc(hidden)]
     pub fn on_rewound(&mut self, end: JournalEnd) {
         assert!(!self.is_writing() && !self.is_held(), "a journal is rewound while it is written");
         let lineage = &mut self.lineage;

@@ -125,7 +125,6 @@ impl Walked<'_> {
         self.header.bodies(self.bytes).filter_map(|body| Some((super::recover::record_zxid(body)?, body)))
     }
 
-    #[doc(hidden)]
     pub fn number(&self) -> BatchId {
         self.header.batch()
     }
@@ -144,7 +143,6 @@ impl Walk {
     }
 
     /// Through the rest of one segment. `offset` is where a batch begins.
-    #[doc(hidden)]
     pub fn from_offset(journal: u64, segment: SegmentId, offset: u64) -> Walk {
         Walk { offset, window_at: offset, ..Walk::new(journal, vec![segment]) }
     }

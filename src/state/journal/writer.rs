@@ -42,7 +42,6 @@ pub struct Journal {
     pub(super) ready: Option<SegmentId>,
     /// The length of the segment that is ready or being prepared, in bytes.
     pub(super) prepared_bytes: u64,
-    #[doc(hidden)]
     pub supply: Supply,
     pub(super) next_segment: SegmentId,
     pub(super) recyclable: Option<SegmentId>,
@@ -182,7 +181,6 @@ impl Journal {
     }
 
     /// The length of a segment that is asked for now.
-    #[doc(hidden)]
     pub fn next_segment_bytes(&self) -> u64 {
         let waiting = self.queue.front().map_or(0, |pending| pending.disk_bytes() as u64 + BLOCK);
         self.segment_bytes.min(self.supply.bytes_max.unwrap_or(u64::MAX)).max(waiting)
@@ -267,7 +265,6 @@ impl Journal {
     }
 
     /// Where the last batch of this start and this lineage lies, and its last zxid.
-    #[doc(hidden)]
     pub fn landed_in(&self) -> Option<(SegmentId, Zxid)> {
         Some((self.lineage.landed_in?, self.lineage.last_durable))
     }
@@ -310,7 +307,6 @@ impl Journal {
     }
 
     /// The length of the batches that wait for a write.
-    #[doc(hidden)]
     #[inline]
     pub fn queued_bytes(&self) -> u64 {
         self.queue.iter().map(|batch| batch.disk_bytes() as u64).sum()
@@ -356,7 +352,6 @@ pub struct Supply {
 impl Journal {
     /// The segment that was asked for has not been made, and the file to be recycled for it is gone. Returns its
     /// length.
-    #[doc(hidden)]
     pub fn segment_refused(&mut self) -> u64 {
         self.next_segment = self.preparing.take().expect("a segment is refused that was not asked for");
         self.supply.is_paused = true;
@@ -364,13 +359,11 @@ impl Journal {
     }
 
     /// Whether the next segment is on disk already.
-    #[doc(hidden)]
     pub fn has_next_segment(&self) -> bool {
         self.ready.is_some()
     }
 
     /// Takes the request for a segment out of `effects`, which have not been carried out. It will be made again.
-    #[doc(hidden)]
     pub fn recall_segment(&mut self, effects: &mut Vec<DiskEffect>) {
         effects.retain(|effect| match effect {
             DiskEffect::PrepareSegment { segment, recycle, .. } => {
@@ -383,7 +376,6 @@ impl Journal {
 
     /// Forgets the records that wait for a segment, as the end of the process would. False if that does not leave the
     /// journal idle.
-    #[doc(hidden)]
     pub fn forget_queue(&mut self) -> bool {
         if !self.supply.is_awaited || self.in_flight.is_some() || self.seal_wanted || self.is_held() {
             return false;
@@ -395,13 +387,11 @@ impl Journal {
     }
 
     /// Deletes the file that was kept back to become the next segment.
-    #[doc(hidden)]
     pub fn give_up_recyclable(&mut self, effects: &mut Vec<DiskEffect>) {
         effects.extend(self.recyclable.take().map(DiskEffect::DeleteSegment));
     }
 
     /// Whether a snapshot of `new` would free a segment that the one of `old` needs.
-    #[doc(hidden)]
     pub fn has_segment_between(&self, old: Zxid, new: Zxid) -> bool {
         let closed = self.lineage.segments.iter().rev().skip(1);
         closed.map(|segment| segment.last_zxid).take_while(|last| *last >= old).any(|last| last < new)

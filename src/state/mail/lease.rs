@@ -10,10 +10,8 @@ use ringkeeper_wire::base::{Instant, limits};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lease {
     /// The leader knows of every session touch that this shard had received by then.
-    #[doc(hidden)]
     pub reported: Instant,
     /// A quorum followed the leader then, or later.
-    #[doc(hidden)]
     pub led: Instant,
 }
 
@@ -22,7 +20,6 @@ const DRIFT_PART: u64 = 32;
 
 impl Lease {
     /// The earliest end of a session whose timeout began at `since`.
-    #[doc(hidden)]
     pub fn life(since: Instant, timeout_ms: i32) -> Instant {
         let timeout_us = u64::try_from(timeout_ms).unwrap_or(0) * 1000;
         Instant(since.0 + timeout_us - timeout_us / DRIFT_PART)
@@ -30,13 +27,11 @@ impl Lease {
 
     /// Until when a client is answered if no quorum is confirmed after `led`. A client trusts an answer for two thirds
     /// of its timeout, and the end of the connection may not reach it. So only the first third is used.
-    #[doc(hidden)]
     pub fn window(led: Instant, timeout_ms: i32) -> Instant {
         Lease::life(led, timeout_ms / 3).max(Lease::life(led, timeout_ms).min(led.plus_ms(limits::LEASE_FLOOR_MS)))
     }
 
     /// Whether a client that has been silent for so long would trust a watch event for longer than its session lives.
-    #[doc(hidden)]
     #[inline]
     pub fn is_quiet(silent_us: i64, timeout_ms: i32) -> bool {
         silent_us * 3 > i64::from(timeout_ms) * 1000

@@ -136,7 +136,6 @@ Limit {
 
 family! {
 /// How often clients used what ZooKeeper does not have. Operations in a multi count, too.
-#[doc(hidden)]
 Extra {
     FilteredList = "op_count_filtered_list": "FilteredList operations (ClickHouse Keeper opcode 500)",
     CheckNotExists = "op_count_check_not_exists": "CheckNotExists operations (ClickHouse Keeper opcode 501)",
@@ -262,7 +261,6 @@ impl Summary {
 
     /// Adds the same value `count` times, at least once.
     #[inline]
-    #[doc(hidden)]
     pub fn add_many(&mut self, value: u64, count: u64) {
         self.min = if self.count == 0 { value } else { self.min.min(value) };
         self.max = self.max.max(value);
@@ -454,7 +452,6 @@ impl Namespaces {
     }
 
     /// The value of the last sample. It is kept here so that the fast path need not keep it in a register.
-    #[doc(hidden)]
     pub fn sampled_value(&self) -> u64 {
         self.sampled_value
     }
@@ -563,7 +560,6 @@ impl Metrics {
     }
 
     /// The path and the bytes of each sampled read.
-    #[doc(hidden)]
     pub fn take_read_samples(&mut self) -> impl Iterator<Item = (Box<str>, u64)> {
         self.read_paths.drain(..).zip(self.read_bytes.drain(..))
     }
@@ -573,12 +569,10 @@ impl Metrics {
         self.limits[limit as usize] += 1;
     }
 
-    #[doc(hidden)]
     pub fn count_extra(&mut self, extra: impl Into<Extra>) {
         self.extras[extra.into() as usize] += 1;
     }
 
-    #[doc(hidden)]
     pub fn extra(&self, extra: Extra) -> u64 {
         self.extras[extra as usize]
     }
@@ -605,7 +599,6 @@ impl Metrics {
 
     /// As [`Metrics::sample`], `count` times; at least once.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn sample_many(&mut self, advanced: Advanced, value: u64, count: u64) {
         self.advanced[advanced as usize].add_many(value, count);
     }

@@ -64,7 +64,6 @@ impl Sizes {
     }
 
     #[inline]
-    #[doc(hidden)]
     pub fn add_many(&mut self, smallest: usize, largest: usize, last: usize) {
         let (smallest, largest) = (smallest as i64, largest as i64);
         self.last = Some(last as i64);
@@ -357,7 +356,6 @@ pub struct Report {
 
 impl Report {
     /// Whether a shard has watches, and no room in the memory for clients to list them.
-    #[doc(hidden)]
     pub fn is_too_long(&self) -> bool {
         self.shards.iter().any(|it| it.watch_pairs > 0 && it.watches.is_empty() && it.watched_paths.is_empty())
     }

@@ -99,7 +99,6 @@ pub enum ToShard {
     /// The session that this connection asks for was opened with a shorter timeout.
     Opened { conn: ConnId, timeout_ms: i32 },
     /// The next grant for this connection is early. Its reads wait until the grant is repeated.
-    #[doc(hidden)]
     MovePending(ConnId),
     /// Whether every voter could order Keeper's writes, so that they may be announced.
     KeeperWrites(bool),

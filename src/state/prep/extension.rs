@@ -13,7 +13,6 @@ use super::Prep;
 use crate::tree::Node;
 
 /// What the recursive removals of one multi may take.
-#[doc(hidden)]
 pub struct RemovalRoom {
     /// With more transactions in the multi, or longer paths, a removal fails with MarshallingError.
     pub count_max: usize,
@@ -33,7 +32,6 @@ impl Prep<'_> {
     const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version: 0 };
 
     /// Appends the transactions for one operation of a multi.
-    #[doc(hidden)]
     pub fn prepare_write<'a>(
         &self,
         op: &Write<'a>,

@@ -6,7 +6,6 @@ use ringkeeper_wire::codec::txn::Txn;
 
 use super::Prep;
 
-#[doc(hidden)]
 impl Prep<'_> {
     pub fn judge<'a>(&self, request: &Request<'a>) -> Option<Result<Txn<'a>, ErrorCode>> {
         self.prepare(request)

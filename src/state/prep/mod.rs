@@ -9,7 +9,6 @@ mod former;
 
 use std::borrow::Cow;
 
-#[doc(hidden)]
 pub use extension::RemovalRoom;
 use ringkeeper_wire::base::{ErrorCode, Id, Perms, path};
 use ringkeeper_wire::codec::extension::announced;

@@ -96,7 +96,6 @@ impl SessionIds {
     }
 
     /// Other servers may have the same byte: from now on this run scatters.
-    #[doc(hidden)]
     pub fn scatter(&mut self) {
         if !std::mem::replace(&mut self.scatters, true) {
             (self.first, self.next) = (self.place, self.place);
@@ -132,7 +131,6 @@ impl SessionIds {
 
     /// Notes an id that was given just now. If it is ahead of this server's count, another server counts with the same
     /// byte.
-    #[doc(hidden)]
     pub fn note_new(&mut self, seen: SessionId) {
         if self.is_ahead(seen) {
             self.scatter();
@@ -141,7 +139,6 @@ impl SessionIds {
     }
 
     /// Whether this run has given the id, since it last had to leave ids out.
-    #[doc(hidden)]
     pub fn has_given(&self, id: SessionId) -> bool {
         id.server() == self.server && (self.first..self.next).contains(&count_of(id))
     }

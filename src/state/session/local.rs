@@ -53,7 +53,6 @@ impl LocalSessions {
     }
 
     /// The timeout that a local session was opened with.
-    #[doc(hidden)]
     pub fn opened_ms(&self, id: SessionId) -> Option<i32> {
         self.table.timeout_ms(id)
     }

@@ -12,9 +12,7 @@ mod password;
 mod table;
 
 pub use clock::AwakeClock;
-#[doc(hidden)]
 pub use former::password;
-#[doc(hidden)]
 pub use former::password_is;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{Ended, LocalSessions, Upgrading};

@@ -32,27 +32,22 @@ impl Passwords {
         Passwords { key: Some(Sha256::digest(secret).into()), ..Passwords::without_secret() }
     }
 
-    #[doc(hidden)]
     pub fn without_secret() -> Passwords {
         Passwords { is_chosen: true, ..Passwords::default() }
     }
 
-    #[doc(hidden)]
     pub fn is_chosen(&self) -> bool {
         self.is_chosen
     }
 
-    #[doc(hidden)]
     pub fn has_secret(&self) -> bool {
         self.key.is_some()
     }
 
-    #[doc(hidden)]
     pub fn after(self, former_secret: &str) -> Passwords {
         Passwords { former: Passwords::with_secret(former_secret).key, ..self }
     }
 
-    #[doc(hidden)]
     pub fn but_for(self, older: BTreeSet<SessionId>) -> Passwords {
         Passwords { older: Arc::new(older), ..self }
     }

@@ -119,7 +119,6 @@ impl SessionTable {
     }
 
     /// The longer of [`SessionTable::live_timeout_ms`] and the timeout that another member has reported since.
-    #[doc(hidden)]
     pub fn longest_timeout_ms(&self, id: SessionId) -> Option<i32> {
         self.sessions.get(&id).map(|session| session.live_timeout_ms.max(session.reported_timeout_ms))
     }
@@ -174,7 +173,6 @@ impl SessionTable {
     }
 
     /// As [`SessionTable::touch`], but the deadline never moves earlier: another member's lease may rely on it.
-    #[doc(hidden)]
     pub fn renew(&mut self, id: SessionId, seen: Instant, timeout_ms: i32) -> bool {
         let promised = self.sessions.get(&id).and_then(|session| session.deadline);
         let lives = self.touch(id, seen, timeout_ms);
@@ -230,7 +228,6 @@ impl SessionTable {
     }
 
     /// The leader is gone, and with it all that this server knew of other members' clients.
-    #[doc(hidden)]
     pub fn forget_remote_owners(&mut self) {
         for session in self.sessions.values_mut() {
             session.owner.take_if(|owner| owner.conn().is_none());
@@ -267,7 +264,6 @@ impl SessionTable {
     }
 
     /// Makes a live session the next one to expire.
-    #[doc(hidden)]
     pub fn expire_next(&mut self, id: SessionId) {
         if let Some(deadline) = self.sessions.get_mut(&id).and_then(|session| session.deadline.as_mut()) {
             let old = std::mem::replace(deadline, Deadline::MIN);
@@ -284,7 +280,6 @@ impl SessionTable {
 
     /// Postpones the expiry of sessions that are due by `read_through` to the bucket of `now`, if `in_doubt` says so.
     /// `in_doubt` is given the owner and the timeout in milliseconds.
-    #[doc(hidden)]
     pub fn postpone_expiry(
         &mut self,
         read_through: Instant,
@@ -297,13 +292,11 @@ impl SessionTable {
     }
 
     /// The session's last sign of life, here or at another member (awake time).
-    #[doc(hidden)]
     pub fn last_touch(&self, id: SessionId) -> Option<Instant> {
         self.sessions.get(&id).map(|session| session.last_seen.max(session.vouched))
     }
 
     /// As [`SessionTable::postpone_expiry`]; `in_doubt` looks the session up.
-    #[doc(hidden)]
     pub fn postpone_each(
         &mut self,
         read_through: Instant,

@@ -88,7 +88,6 @@ pub fn bytes(tree: &Tree, session_count: usize) -> u64 {
 }
 
 /// Exactly what [`put_node`] appends for all znodes of this tree.
-#[doc(hidden)]
 pub fn znode_bytes(tree: &Tree) -> u64 {
     // The root is counted twice, and its path is written as the empty one.
     bytes(tree, 0) - ZNODE_BYTES - 1

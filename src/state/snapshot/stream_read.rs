@@ -133,13 +133,11 @@ impl StreamReader {
         self.znode_count
     }
 
-    #[doc(hidden)]
     pub fn provenance(&self) -> Provenance {
         self.provenance.clone().unwrap_or_default()
     }
 
     /// [`Tree::weight`] of what was read so far.
-    #[doc(hidden)]
     pub fn weight(&self, indexes: u64) -> u64 {
         self.loader.weight(indexes)
     }

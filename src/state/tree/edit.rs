@@ -67,7 +67,6 @@ impl Tree {
     }
 
     /// From now on the tree can return to what it is, the state at `zxid`.
-    #[doc(hidden)]
     #[inline]
     pub fn checkpoint(&mut self, zxid: Zxid) {
         self.undo.checkpoints.push_back((zxid, self.moment()));
@@ -75,13 +74,11 @@ impl Tree {
     }
 
     /// The last checkpoint includes the edits since, which belong to no transaction.
-    #[doc(hidden)]
     pub fn extend_checkpoint(&mut self) {
         self.undo.checkpoints.pop_back().into_iter().for_each(|(zxid, _)| self.checkpoint(zxid));
     }
 
     /// No transaction up to `committed` will be taken back.
-    #[doc(hidden)]
     #[inline]
     pub fn forget_checkpoints(&mut self, committed: Zxid) {
         let undo = &mut self.undo;
@@ -98,7 +95,6 @@ impl Tree {
     }
 
     /// Takes back all transactions behind `zxid`. False, and nothing changes, if there is no such checkpoint.
-    #[doc(hidden)]
     pub fn return_to(&mut self, zxid: Zxid) -> bool {
         let Ok(at) = self.undo.checkpoints.binary_search_by_key(&zxid, |(zxid, _)| *zxid) else { return false };
         self.undo.checkpoints.truncate(at + 1);

@@ -2,7 +2,6 @@
 
 use super::{Node, Tree, TreeImage, ZnodeInfo};
 
-#[doc(hidden)]
 impl Tree {
     pub fn foresee<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
         self.prefetch(paths);

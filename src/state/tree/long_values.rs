@@ -30,7 +30,6 @@ impl LongValues {
 
 impl Tree {
     /// The znode with the longest value, if that has more than `bytes`, and at least 16 KiB.
-    #[doc(hidden)]
     pub fn longest_value_above(&self, bytes: usize) -> Option<Node<'_>> {
         self.long_values.0.last().filter(|(length, _)| *length > bytes).map(|(_, slot)| self.node_at(*slot))
     }

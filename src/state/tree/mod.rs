@@ -63,7 +63,6 @@ pub use read_point::{Children, ReadPoint, Seen};
 pub use snapshot::{SnapshotNode, TreeImage};
 pub use store::{Node, Tree};
 pub use weight::{SLOT_BYTES, ZNODE_BYTES};
-#[doc(hidden)]
 pub use znode::TreeRules as OwnerRules;
 pub use znode::{
     AclId, CONTAINER_OWNER, Meta, PATH_BYTES_MAX, TTL_MAX_MS, TreeRules, Znode, ZnodeKind, looks_like_ttl, ttl_owner,

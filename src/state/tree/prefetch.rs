@@ -84,7 +84,6 @@ impl Tree {
     }
 
     /// Fetches the znodes of a multi's operations.
-    #[doc(hidden)]
     pub fn prefetch_multi(&self, ops: &[Txn<'_>]) {
         if ops.len() >= FEW {
             self.prefetch_writes(ops.iter().take(PREFETCHED).filter_map(|op| match op {

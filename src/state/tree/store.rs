@@ -194,7 +194,6 @@ impl Tree {
     /// As [`Tree::get`], for the next of the paths that were prefetched, or any other. The number is for
     /// [`Tree::get_near`]. The empty path finds nothing.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn get_prefetched(&self, path: &[u8]) -> Option<(u32, Node<'_>)> {
         let slot = self.prefetched.take(|slot| self.is_at(slot, path)).or_else(|| self.search(path))?;
         Some((slot, self.node_at(slot)))
@@ -202,7 +201,6 @@ impl Tree {
 
     /// As [`Tree::get_prefetched`], for a znode that was found in `slot` some changes ago.
     #[inline(always)]
-    #[doc(hidden)]
     pub fn get_near(&self, slot: u32, path: &[u8]) -> Option<Node<'_>> {
         let is_there = slot < self.slab.end() && self.is_at(slot, path);
         Some(self.node_at(if is_there { slot } else { self.search(path)? }))
@@ -237,7 +235,6 @@ impl Tree {
     }
 
     /// A znode's children, the newest first.
-    #[doc(hidden)]
     pub fn child_nodes<'a>(&'a self, node: &Node<'a>) -> impl Iterator<Item = Node<'a>> + use<'a> {
         self.slots_from(node.first_child()).map(|slot| Node { tree: self, znode: slot.znode(), slot })
     }
@@ -403,7 +400,6 @@ impl<'a> Node<'a> {
 impl Tree {
     /// False if this tree cannot have come from `earlier`, the tree at zxid `at`, by later transactions; and if it has
     /// no znode of `earlier` left, so that nothing shows it.
-    #[doc(hidden)]
     pub fn may_continue(&self, earlier: &Tree, at: Zxid) -> bool {
         let mut survivors = 0;
         for node in [ROOT].into_iter().chain(self.below(ROOT)).map(|slot| self.node_at(slot)) {
@@ -419,7 +415,6 @@ impl Tree {
         survivors > 1 || !earlier.has_users_znodes()
     }
 
-    #[doc(hidden)]
     pub fn has_users_znodes(&self) -> bool {
         self.below(ROOT).any(|slot| !is_built_in(&self.node_at(slot)))
     }

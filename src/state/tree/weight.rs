@@ -31,7 +31,6 @@ pub(super) fn of_list(list: &[Acl]) -> u64 {
 impl Tree {
     /// Bytes of the payloads, and of `indexes` indexes over them.
     #[inline]
-    #[doc(hidden)]
     pub fn weight(&self, indexes: u64) -> u64 {
         let (znodes, owned) = (self.slab.live() as u64, (self.ephemeral_count + self.removables.len()) as u64);
         let index = znodes * SLOT_BYTES
@@ -42,14 +41,12 @@ impl Tree {
     }
 
     /// About how long the ACL lists are in a snapshot.
-    #[doc(hidden)]
     pub fn stored_acl_bytes(&self) -> u64 {
         self.acls.stored_bytes()
     }
 
     /// The most weight that one operation adds whose record has `record_bytes`. It may rewrite the usage of a quota,
     /// too.
-    #[doc(hidden)]
     pub fn growth_max(record_bytes: usize, indexes: u64) -> u64 {
         let list = ALLOCATION_BYTES + limits::ACL_ENTRIES_MAX * ENTRY_BYTES;
         let index = SLOT_BYTES + PARENT_BYTES + OWNED_BYTES + LIST_BYTES;

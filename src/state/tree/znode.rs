@@ -304,7 +304,6 @@ impl Znode {
     }
 
     /// Whether path, data and stat take fewer bytes. That is quicker to see than the length of the data.
-    #[doc(hidden)]
     #[inline(always)]
     pub fn is_smaller_than(&self, bytes: usize) -> bool {
         self.0.slice.len() < bytes

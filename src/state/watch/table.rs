@@ -357,7 +357,6 @@ impl WatchTable {
     }
 
     /// As [`WatchTable::scan`], for the data table, and once for each pair of watcher and path.
-    #[doc(hidden)]
     pub fn scan_data(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str)) -> Option<u32> {
         let mut last = None;
         self.scan(from, max, |watcher, path, mode| {

@@ -135,13 +135,11 @@ impl Whitelist {
         Whitelist(keepers.fold(bits, |bits, (word, _)| bits | keeper_bit(word)))
     }
 
-    #[doc(hidden)]
     pub fn allows_keepers(self, word: KeeperWord) -> bool {
         self.0 & keeper_bit(word) != 0
     }
 
     /// Whether ZooKeeper or Keeper has a word of this name that is answered here.
-    #[doc(hidden)]
     pub fn knows(name: &str) -> bool {
         Word::ALL.iter().any(|word| word.name() == name) || KeeperWord::ALL.iter().any(|(_, known)| *known == name)
     }

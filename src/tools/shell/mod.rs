@@ -60,9 +60,7 @@ pub use args::ShellArgs;
 use context::Shell;
 use failure::Outcome;
 use installation::Installation;
-#[doc(hidden)]
 pub use signals::with_interrupt_note;
-#[doc(hidden)]
 pub use zkcli_hints::with_zkcli_hint;
 
 /// Runs one command; without one, those that the user types or that come on standard input.
@@ -82,7 +80,6 @@ pub fn run_as_script() -> Option<ExitCode> {
 }
 
 /// As [`run_as_script`]. `config_dir` finds the configuration's folder, where neither a flag nor a variable names it.
-#[doc(hidden)]
 pub fn run_as_script_in(config_dir: impl FnOnce() -> Option<PathBuf>) -> Option<ExitCode> {
     let mut arguments = std::env::args_os();
     let called_as = PathBuf::from(arguments.next()?);

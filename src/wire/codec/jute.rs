@@ -189,7 +189,6 @@ impl<'a> Reader<'a> {
 /// Decodes UTF-8 as Java does: each malformed sequence becomes one U+FFFD. The three bytes of a surrogate are one
 /// malformed sequence in Java, and three in Rust (parity J-13).
 #[inline]
-#[doc(hidden)]
 pub fn decode_utf8(bytes: &[u8]) -> Cow<'_, str> {
     match std::str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),

@@ -62,7 +62,6 @@ impl Terms {
     }
 
     /// An answer that names all sessions to which `is_behind_expiry` applies.
-    #[doc(hidden)]
     pub fn answer_naming(self, expiring: impl Iterator<Item = SessionId>) -> Packet {
         let mut data = self.answer().data.unwrap_or_default().to_vec();
         data.extend(expiring.flat_map(|session| session.0.to_be_bytes()));
@@ -70,7 +69,6 @@ impl Terms {
     }
 
     /// The sessions of [`Terms::answer_naming`].
-    #[doc(hidden)]
     pub fn expiring_in(answer: &[u8]) -> Vec<SessionId> {
         let (_, flags) = Stamp::cut(answer.get(ANSWER_BYTES + HEAD_BYTES..).unwrap_or_default());
         let (ids, _) = flags.get(FLAGS..).unwrap_or_default().as_chunks();

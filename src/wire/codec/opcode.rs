@@ -106,7 +106,6 @@ impl OpCode {
 
     /// Whether the operation with this number reads the znode at the path with which its record begins.
     #[inline]
-    #[doc(hidden)]
     pub fn is_path_read(code: i32) -> bool {
         use OpCode::*;
         [GetData, Exists, GetChildren, GetChildren2, GetAcl, GetAllChildrenNumber].iter().any(|op| op.code() == code)

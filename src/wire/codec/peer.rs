@@ -234,7 +234,6 @@ pub struct Revalidated {
 }
 
 impl Revalidated {
-    #[doc(hidden)]
     pub fn packet(&self) -> Packet {
         Packet::with(PacketKind::Revalidate, Zxid::NONE, self.encode())
     }

@@ -285,7 +285,6 @@ pub fn is_ordered(op: OpCode, record: Reader<'_>) -> bool {
 
 /// Why ZooKeeper cannot decode this record of a multi; `None` if it can.
 #[inline]
-#[doc(hidden)]
 pub fn multi_fault(mut record: Reader<'_>) -> Option<Malformed> {
     std::iter::from_fn(|| multi_op(&mut record).transpose()).find_map(Result::err)
 }

@@ -47,7 +47,6 @@ pub struct Stamp {
 const MAGIC: &[u8] = b"rkid";
 
 /// Behind the stamp of a FOLLOWERINFO: the learner still has the clients of its last link.
-#[doc(hidden)]
 pub const HOLDS_CLIENTS: &[u8] = b"held";
 
 /// Where the length of the list is in a notification.

@@ -386,7 +386,6 @@ pub fn first_path(payload: &[u8]) -> Option<&[u8]> {
 }
 
 /// The session that this payload ends without its client's request.
-#[doc(hidden)]
 pub fn expired_session(payload: &[u8]) -> Option<SessionId> {
     let r = &mut Reader::new(payload);
     let (session, cxid, _zxid, _time) = (r.i64().ok()?, r.i32().ok()?, r.i64().ok()?, r.i64().ok()?);

@@ -11,20 +11,17 @@ use super::{Election, ElectionEffect, Tally};
 impl Election {
     /// Leaves the role before the disk is ready for a vote. No notification is answered until this server is LOOKING or
     /// is given a leader by [`Election::appoint`].
-    #[doc(hidden)]
     pub fn resign(&mut self) {
         self.has_resigned = true;
     }
 
     /// The previous leader, during the election that follows it.
-    #[doc(hidden)]
     pub fn former_leader(&self) -> Option<ServerId> {
         Some(self.elected.leader).filter(|_| self.state == PeerState::Looking)
     }
 
     /// The previous leader's process is ending. Its port may accept connections for a moment longer, so the mesh does
     /// not report it as unreachable yet.
-    #[doc(hidden)]
     pub fn on_leader_lost(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         self.note_silent_leader();
         if self.decide_at.is_some() {
@@ -34,19 +31,16 @@ impl Election {
 
     /// A notification that asks for the receiver's vote and changes nothing. Every server answers a sender that is
     /// rounds behind, and none counts a vote without data.
-    #[doc(hidden)]
     pub fn question(&self) -> Bytes {
         self.suspicion_of(self.me)
     }
 
     /// The server that a question names: a leader that its sender suspects, or else the sender.
-    #[doc(hidden)]
     pub fn suspect_in(notification: &Notification) -> Option<ServerId> {
         is_question(notification).then_some(notification.leader)
     }
 
     /// A question that also says that `leader` is silent.
-    #[doc(hidden)]
     pub fn suspicion_of(&self, leader: ServerId) -> Bytes {
         Notification {
             state: PeerState::Looking,
@@ -68,7 +62,6 @@ impl Election {
     }
 
     /// Whether this voter reports that it has no data to vote with.
-    #[doc(hidden)]
     pub fn is_without_history(&self, voter: ServerId) -> bool {
         if voter == self.me { self.lacks_data() } else { self.without_data.contains(&voter) }
     }

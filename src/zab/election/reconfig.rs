@@ -64,7 +64,6 @@ impl Election {
     }
 
     /// Sets the line at whose ports this server listens.
-    #[doc(hidden)]
     pub fn set_own_line(&mut self, line: &Member) {
         self.own.line = Some(line.clone());
     }
@@ -132,7 +131,6 @@ impl Election {
 
     /// This server's vote as an unsolicited notification. A leader names in it the `guests`: the servers that a
     /// `reconfig` waits for.
-    #[doc(hidden)]
     pub fn word(&self, guests: &[Member]) -> Bytes {
         let Vote { leader, zxid, election_epoch, peer_epoch } = self.vote();
         let lines = guests.iter().map(|guest| format!("{GUEST_PREFIX}{}\n", guest.to_text()));
@@ -142,7 +140,6 @@ impl Election {
     }
 
     /// The guests in a notification of this server's leader; none in that of any other server.
-    #[doc(hidden)]
     pub fn guests(&self, from: ServerId, notification: &Notification) -> Vec<Member> {
         let is_leader = self.state != PeerState::Looking && from == self.elected.leader;
         let lines = self.other_config(notification).filter(|_| is_leader).unwrap_or_default().lines();
@@ -151,7 +148,6 @@ impl Election {
 
     /// The active view in the form that may be shared: each wildcard address is replaced by the host that the other
     /// voters know for that server.
-    #[doc(hidden)]
     pub fn named_view(&self) -> View {
         self.view.with_hosts_of(self.own.names.as_ref().unwrap_or(&self.view))
     }

@@ -150,7 +150,6 @@ impl Leader {
     }
 
     /// Whether a quorum without this server has disks that are at least twice as fast as one that takes `own_ms`.
-    #[doc(hidden)]
     pub fn has_faster_quorum(&self, own_ms: u64) -> bool {
         let faster = || self.learners.iter().filter(|(_, link)| link.promise_ms.is_some_and(|ms| ms < own_ms / 2));
         self.views.active.has_quorum_of(|id| faster().any(|(_, link)| link.server == id))

@@ -9,7 +9,6 @@ use crate::sessions::Ability;
 
 impl Leader {
     /// Tells those followers what this server's disk has whose round trip is at least `least_us`.
-    #[doc(hidden)]
     pub fn tell_durable(&mut self, least_us: u64, out: &mut Vec<LeaderEffect>) {
         if self.outstanding.front().is_none_or(|first| first.zxid > self.own_durable)
             || self.views.next.is_some()

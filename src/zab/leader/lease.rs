@@ -61,18 +61,15 @@ impl QuorumLease {
 
 impl Leader {
     /// The last time at which a quorum is known to have followed this leader.
-    #[doc(hidden)]
     pub fn led(&self) -> Instant {
         self.lease.led_at
     }
 
-    #[doc(hidden)]
     pub fn note_expiry(&mut self, zxid: Zxid) {
         (self.lease.last_expiry, self.lease.unnamed_expiry) = (zxid, zxid);
     }
 
     /// As [`Leader::note_expiry`]. The leases of other sessions go on meanwhile.
-    #[doc(hidden)]
     pub fn note_expiry_of(&mut self, session: SessionId, zxid: Zxid) {
         let lease = &mut self.lease;
         lease.last_expiry = zxid;
@@ -85,35 +82,29 @@ impl Leader {
     }
 
     /// A lost quorum is waited for at least so long.
-    #[doc(hidden)]
     pub fn set_timeout(&mut self, timeout_ms: u64) {
         self.lease.timeout_ms = timeout_ms;
     }
 
-    #[doc(hidden)]
     pub fn is_after_mixed(&self) -> bool {
         self.lease.is_after_mixed
     }
 
-    #[doc(hidden)]
     pub fn set_after_mixed(&mut self, is_after_mixed: bool) {
         self.lease.is_after_mixed = is_after_mixed;
     }
 
     /// Whether a member that knows no leases may be serving clients anywhere.
-    #[doc(hidden)]
     pub fn is_mixed(&self) -> bool {
         self.lease.is_after_mixed || self.learners.are_mixed()
     }
 
     /// Takes over what the owner knows of the other members.
-    #[doc(hidden)]
     pub fn set_peers(&mut self, peers: Peers) {
         (self.lease.is_after_mixed, self.peers) = (!peers.are_all_leased, peers);
     }
 
     /// The other members, with all that their links have shown by now.
-    #[doc(hidden)]
     pub fn review_peers(&mut self) -> &Peers {
         for (_, link) in self.learners.iter().filter(|(_, link)| self.views.lists(link.server)) {
             self.peers.note(link.server, link.reports.ability());
@@ -124,20 +115,17 @@ impl Leader {
     }
 
     /// From now on the next leader may go by the touches that this one relays.
-    #[doc(hidden)]
     pub fn on_touches_relayed(&mut self) {
         self.lease.relays_touches = true;
     }
 
     /// Takes the packets in which members have summarized their touches, each with the member's link if it votes.
-    #[doc(hidden)]
     #[inline]
     pub fn take_summaries(&mut self) -> Vec<(ServerId, Option<LinkId>, Touches)> {
         std::mem::take(&mut self.summaries)
     }
 
     /// Whether every voter could order Keeper's writes. One that is away counts as it was last seen.
-    #[doc(hidden)]
     pub fn review_keeper_writes(&mut self) -> bool {
         self.review_peers();
         let views = [Some(&self.views.active), self.views.next.as_ref()].into_iter().flatten();
@@ -145,7 +133,6 @@ impl Leader {
         voters.all(|id| *id == self.me || self.peers.of(*id) >= Ability::LogsMoves)
     }
 
-    #[doc(hidden)]
     pub fn take_candidate(&mut self) -> Option<ServerId> {
         self.lease.candidate.take()
     }
@@ -157,7 +144,6 @@ impl Leader {
     }
 
     /// Starts a round of pings. Without the other of two voters, asks the oracle as well.
-    #[doc(hidden)]
     pub fn start_ping_round(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
@@ -220,7 +206,6 @@ impl Leader {
 
     /// As [`Leader::answer_in_order`]. A ringkeeper learner gets the answer when all proposals so far are committed,
     /// unless it waits for that itself. Its answer names the last proposal, which is the session's move.
-    #[doc(hidden)]
     pub fn answer_when_committed(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         let named = Packet { zxid: self.last_proposed, ..answer.clone() };
         match self.learners.get_mut(link).filter(|learner| learner.is_ringkeeper) {
@@ -232,7 +217,6 @@ impl Leader {
 
     /// Sends an answer about a session. An Apache learner gets it behind the answers that still wait, because an Apache
     /// observer master needs them in the order of its questions.
-    #[doc(hidden)]
     pub fn answer_in_order(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         match self.learners.get_mut(link) {
             Some(learner) if !learner.is_ringkeeper && !learner.syncs.is_empty() => {

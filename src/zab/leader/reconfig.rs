@@ -20,7 +20,6 @@ impl Leader {
 
     /// Whether the next view waits only because of this server's disk. Under another leader it would not: the observers
     /// that it makes voters would reconnect as followers, and acknowledge it.
-    #[doc(hidden)]
     pub fn holds_up_next_view(&self) -> bool {
         self.views.next.as_ref().is_some_and(|next| {
             self.is_established()

@@ -38,7 +38,6 @@ impl Leader {
     }
 
     /// The best successor, if its priority is above `own`, and it and a quorum have been in step for `calm_ms`.
-    #[doc(hidden)]
     pub fn preferred_successor(&self, own: u8, calm_ms: u64) -> Option<ServerId> {
         let is_calm = |link: &LearnerLink| self.learners.now().millis_since(link.lagged_at) >= calm_ms;
         let is_preferred = |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link);

@@ -33,7 +33,6 @@ impl Leader {
 
     /// Sends `answer` once it holds for the whole ensemble: all proposals so far are committed, and a quorum has
     /// followed this server since.
-    #[doc(hidden)]
     pub fn confirm(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
         let (through, round) = (self.last_proposed, self.learners.round() + 1);
         if let Some(learner) = self.learners.get_mut(link) {
@@ -83,7 +82,6 @@ impl Leader {
     }
 
     /// At the end of a turn: begins the round that a sync waits for.
-    #[doc(hidden)]
     #[inline]
     pub fn start_due_round(&mut self, out: &mut Vec<LeaderEffect>) {
         if self.due_round > self.learners.round() && mark("a sync waits for no earlier round") {

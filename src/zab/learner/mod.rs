@@ -198,10 +198,8 @@ pub struct Learner {
     relays: Option<Vec<Touches>>,
     /// The moves that the answers in the last bytes have named, in ascending order.
     own_moves: Vec<Zxid>,
-    #[doc(hidden)]
     pub stamp: Stamp,
     /// The owner still has the clients of its last link.
-    #[doc(hidden)]
     pub holds_clients: bool,
     /// The answers to requests for a lease that the owner has not taken yet.
     grants: VecDeque<Bytes>,
@@ -264,12 +262,10 @@ impl Learner {
         self.stage == LearnerStage::Settling
     }
 
-    #[doc(hidden)]
     pub fn is_transferring(&self) -> bool {
         (LearnerStage::Truncating..=LearnerStage::Settling).contains(&self.stage)
     }
 
-    #[doc(hidden)]
     pub fn awaits_up_to_date(&self) -> bool {
         self.stage == LearnerStage::Ready
     }
@@ -602,7 +598,6 @@ impl Learner {
     }
 
     /// The last zxid that the leader's disk and this one, a quorum, are known to have.
-    #[doc(hidden)]
     #[inline]
     pub fn quorum_point(&self) -> Zxid {
         self.leader_durable.min(self.durable)
@@ -630,13 +625,11 @@ impl Learner {
     }
 
     /// Answered by [`LearnerEffect::Revalidated`] for [`SessionId::NONE`].
-    #[doc(hidden)]
     pub fn ask_for_lease(&self, terms: Terms, out: &mut Vec<LearnerEffect>) {
         self.send(&terms.question(), out);
     }
 
     /// Asks for the notes on who made each transaction, unless that has been done.
-    #[doc(hidden)]
     pub fn ask_for_writer_notes(&mut self, out: &mut Vec<LearnerEffect>) {
         if self.writer_notes.is_none() {
             self.writer_notes = Some(Vec::new());
@@ -644,14 +637,12 @@ impl Learner {
         }
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn take_writer_notes(&mut self) -> Option<Vec<u8>> {
         self.writer_notes.as_mut().filter(|records| !records.is_empty()).map(std::mem::take)
     }
 
     /// Sends the summary of the owner's touches, unless that has been done.
-    #[doc(hidden)]
     pub fn summarize_touches(&mut self, summary: impl FnOnce() -> Touches, out: &mut Vec<LearnerEffect>) {
         if self.relays.is_none() {
             self.relays = Some(Vec::new());
@@ -659,21 +650,18 @@ impl Learner {
         }
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn take_relays(&mut self) -> Vec<Touches> {
         self.relays.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Whether the leader has just said that this move is of a handshake at this server.
-    #[doc(hidden)]
     pub fn is_own_move(&self, zxid: Zxid) -> bool {
         self.own_moves.binary_search(&zxid).is_ok()
     }
 
     /// For the oldest answer to a request for a lease: the sessions whose end the leader has proposed. `None` if there
     /// are such sessions, and the answer does not name them.
-    #[doc(hidden)]
     pub fn take_expiring(&mut self) -> Option<Vec<SessionId>> {
         let answer = self.grants.pop_front().unwrap_or_default();
         match Terms::of_answer(&answer) {
@@ -683,26 +671,22 @@ impl Learner {
     }
 
     /// A ringkeeper leader may be silent for at least so long.
-    #[doc(hidden)]
     pub fn set_timeout(&mut self, least_ms: u64) {
         self.timeout.least_ms = least_ms;
     }
 
     /// The terms of the last lease that was granted.
-    #[doc(hidden)]
     pub fn terms(&self) -> Option<Terms> {
         self.granted.flatten()
     }
 
     /// What the leader has shown on this link.
-    #[doc(hidden)]
     #[inline]
     pub fn leader_ability(&self) -> Ability {
         self.granted.map_or(Ability::Unknown, Ability::of_leader)
     }
 
     /// How long the leader has been silent while this server was running.
-    #[doc(hidden)]
     pub fn silent_ms(&mut self, now: Instant) -> u64 {
         self.timeout.silent_ms(now)
     }
@@ -712,7 +696,6 @@ impl Learner {
     }
 
     /// Whether this learner would leave its leader now, had its timeout been set to `least_ms`.
-    #[doc(hidden)]
     pub fn is_overdue(&mut self, least_ms: u64, now: Instant) -> bool {
         self.timeout.silent_ms(now) > self.timeout.limit_from(least_ms, self.leader_kind())
     }

@@ -116,13 +116,11 @@ impl Learners {
 
     /// Whether this learner has stored a synchronization on its last link, and has not caught up behind it. Another
     /// snapshot would leave it as far behind again.
-    #[doc(hidden)]
     pub fn resumes(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|learner| self.resuming.contains_key(&learner.server))
     }
 
     /// Whether a learner may soon go on from the journal.
-    #[doc(hidden)]
     pub fn need_journal(&self) -> bool {
         !self.resuming.is_empty() || self.links.values().any(|it| it.is_catching_up && !it.is_unlisted)
     }
@@ -140,7 +138,6 @@ impl Learners {
     }
 
     /// The next ping, or the end of the links, overtakes nothing.
-    #[doc(hidden)]
     pub fn flush<E: From<MasterEffect>>(&mut self, out: &mut Vec<E>) {
         for (link, learner) in &mut self.links {
             learner.send_queue.iter_mut().for_each(|queue| queue.flush(effects_of(*link, out)));

@@ -17,7 +17,6 @@ pub enum LearnerIdentity {
 }
 
 impl Learners {
-    #[doc(hidden)]
     pub fn set_identity(&mut self, identity: Option<Identity>) {
         self.identity = identity;
     }
@@ -41,7 +40,6 @@ impl Learners {
     }
 
     /// The identity that `server` reports; `None` if it is not synchronized, or has reported nothing since.
-    #[doc(hidden)]
     pub fn reported_identity(&self, server: ServerId) -> Option<LearnerIdentity> {
         let link = self.links.values().find(|link| link.server == server && link.stage == LinkStage::Live)?;
         match link.reports.terms {

@@ -75,7 +75,6 @@ impl Learners {
     }
 
     /// What each synchronized voter has acknowledged.
-    #[doc(hidden)]
     pub fn acknowledged(&self) -> impl Iterator<Item = (ServerId, Zxid)> {
         self.links.values().filter(|it| it.votes && it.stage == LinkStage::Live).map(|it| (it.server, it.acked))
     }
@@ -111,7 +110,6 @@ impl Learners {
     }
 
     /// Answers a request for a lease, behind all that is queued.
-    #[doc(hidden)]
     pub fn grant<E: From<MasterEffect>>(&mut self, link: LinkId, terms: Terms, out: &mut Vec<E>) {
         self.send(link, &terms.answer(), out);
     }
@@ -164,21 +162,18 @@ impl Learners {
     }
 
     /// The server of each link that may have clients. A learner that has lost its link may keep them into the next epoch.
-    #[doc(hidden)]
     pub fn homes(&self) -> BTreeMap<LinkId, ServerId> {
         let ended = self.ended.iter().filter(|_| mark("an ended link is still a home"));
         ended.map(|ended| (ended.link, ended.server)).chain(self.servers()).collect()
     }
 
     /// The links that have just ended, or whose learners may still be serving.
-    #[doc(hidden)]
     pub fn lingering_links(&self) -> Vec<(LinkId, ServerId)> {
         self.lingering().map(|ended| (ended.link, ended.server)).collect()
     }
 
     /// For how long the selected learners have certainly answered no client without reporting it. `None` if
     /// they all still report.
-    #[doc(hidden)]
     pub fn stopped_ms(&self, is_selected: impl Fn(LinkId, ServerId) -> bool) -> Option<u64> {
         let silent =
             self.live().filter(|(id, link)| is_selected(*id, link.server) && self.age_ms(link) > REPORT_AGE_MS_MAX);
@@ -193,31 +188,26 @@ impl Learners {
     }
 
     /// The age of the oldest report among the learners that are not silent.
-    #[doc(hidden)]
     pub fn report_age_ms(&self) -> u64 {
         self.live().map(|(_, link)| self.age_ms(link)).filter(|age_ms| *age_ms <= REPORT_AGE_MS_MAX).max().unwrap_or(0)
     }
 
     /// The age of the oldest report among all learners.
-    #[doc(hidden)]
     pub fn oldest_report_ms(&self) -> u64 {
         self.live().map(|(_, link)| self.age_ms(link)).max().unwrap_or(0)
     }
 
     /// Whether a member that knows no leases may be serving clients through one of these links.
-    #[doc(hidden)]
     pub fn are_mixed(&self) -> bool {
         self.live().any(|(_, link)| link.reports.is_mixed()) || self.lingering().any(|ended| ended.is_mixed)
     }
 
     /// Whether a member that knows no leases has served clients through any of these links, also an ended one.
-    #[doc(hidden)]
     pub fn were_mixed(&self) -> bool {
         self.are_mixed() || self.ended.iter().any(|ended| ended.is_mixed)
     }
 
     /// Whether no learner is known to lack this ability.
-    #[doc(hidden)]
     pub fn may_all_have(&self, ability: Ability) -> bool {
         !self.are_mixed()
             && !self.live().any(|(_, link)| (Ability::PlainZab..ability).contains(&link.reports.ability()))
@@ -229,19 +219,16 @@ impl Learners {
     }
 
     /// Whether this learner has come with the clients of its last link.
-    #[doc(hidden)]
     pub fn holds_clients(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.holds_through.is_some())
     }
 
     /// Whether this learner has shown at its registration that it is a ringkeeper.
-    #[doc(hidden)]
     pub fn is_stamped(&self, link: LinkId) -> bool {
         self.links.get(&link).is_some_and(|link| link.is_stamped)
     }
 
     /// Whether `server` is a synchronized learner.
-    #[doc(hidden)]
     pub fn has_live(&self, server: ServerId) -> bool {
         self.links.values().any(|link| link.server == server && link.stage == LinkStage::Live)
     }

@@ -507,7 +507,6 @@ impl Learners {
     }
 
     /// The round trip of each link that has been measured, in microseconds.
-    #[doc(hidden)]
     pub fn round_trips(&self) -> impl Iterator<Item = (ServerId, u64)> {
         self.links.values().filter(|it| !it.is_unlisted).filter_map(|it| Some((it.server, it.round_trip.micros?)))
     }

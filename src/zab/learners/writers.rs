@@ -17,18 +17,15 @@ pub(super) enum WriterNotes {
 
 impl Learners {
     /// Whether a learner waits for [`Learners::begin_writer_notes`].
-    #[doc(hidden)]
     pub fn are_writer_notes_asked(&self) -> bool {
         self.links.values().any(|link| link.writer_notes == WriterNotes::Asked)
     }
 
     /// Sends the run so far to the learners that have newly asked.
-    #[doc(hidden)]
     pub fn begin_writer_notes(&mut self, records: &[u8], out: &mut Vec<MasterEffect>) {
         self.feed_writer_notes(WriterNotes::Asked, records, out);
     }
 
-    #[doc(hidden)]
     pub fn send_writer_notes(&mut self, records: &[u8], out: &mut Vec<MasterEffect>) {
         self.feed_writer_notes(WriterNotes::Sent, records, out);
     }

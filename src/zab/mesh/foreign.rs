@@ -20,12 +20,10 @@ pub(super) struct Foreign {
 
 impl Mesh {
     /// `rejection` is a stamped notification that counts as no vote, and tells a foreign peer why its link ends.
-    #[doc(hidden)]
     pub fn set_identity(&mut self, identity: Identity, rejection: Bytes) {
         self.identity = Some((identity, rejection));
     }
 
-    #[doc(hidden)]
     pub fn is_foreign(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.foreign.is_some())
     }

@@ -279,7 +279,6 @@ impl Mesh {
     }
 
     /// What a timer adds for the farthest voter.
-    #[doc(hidden)]
     pub fn distance_ms(&self) -> u64 {
         self.view.voters().filter_map(|id| self.peers.get(&id)).map(Peer::distance_ms).max().unwrap_or(0)
     }

@@ -48,7 +48,6 @@ impl Silence {
 impl Mesh {
     /// Asks silent voters, and redials those that have not answered. Call it on each tick during an election.
     /// `question` is a notification that every server answers.
-    #[doc(hidden)]
     pub fn probe_silent_voters(
         &mut self,
         question: &Bytes,
@@ -81,7 +80,6 @@ impl Mesh {
     }
 
     /// Dials again beside each dial that hangs, so that a network which has healed is found soon.
-    #[doc(hidden)]
     pub fn redial_hanging(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let hangs = |(_, since): &mut (LinkId, Instant)| {
             now.millis_since(*since) >= QUICK_DIAL_MS && mark("a hanging dial is replaced")
@@ -97,20 +95,17 @@ impl Mesh {
     }
 
     /// Whether the process of server `id` seems to have ended: it has no connection, and the last dial has failed.
-    #[doc(hidden)]
     pub fn is_down(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.refused)
     }
 
     /// Whether the last notification of server `id` had neither a stamp nor a card, as Apache's.
-    #[doc(hidden)]
     pub fn is_unstamped(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.is_unstamped)
     }
 
     /// Closes the connection to a server and dials again. A new connection proves both directions, so a server that can
     /// send but not receive drops out.
-    #[doc(hidden)]
     pub fn dial_anew(&mut self, id: ServerId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         if let Some(link) = self.peers.get_mut(&id).and_then(|peer| peer.link.take()) {
             self.close(link, out);
@@ -119,12 +114,10 @@ impl Mesh {
     }
 
     /// Whether server `id` has closed its connection and has not come back.
-    #[doc(hidden)]
     pub fn has_lost(&self, id: ServerId) -> bool {
         self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.lost_at.is_some())
     }
 
-    #[doc(hidden)]
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         if let Some(ElectionLink::Dialling { to, .. }) = self.links.get(&link)
             && let Some(peer) = self.peers.get_mut(to)
@@ -134,7 +127,6 @@ impl Mesh {
     }
 
     /// Why server `id` takes no part in the election, for the operator; `None` if it answers.
-    #[doc(hidden)]
     pub fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
         let peer = self.peers.get(&id)?;
         let is_active = peer.silence.last_seen.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);

@@ -18,12 +18,10 @@ pub(super) fn is_local(host: &str) -> bool {
 }
 
 impl Member {
-    #[doc(hidden)]
     pub fn hosts(&self) -> impl Iterator<Item = &str> {
         self.addresses.iter().map(|at| &*at.host)
     }
 
-    #[doc(hidden)]
     pub fn has_wildcard(&self) -> bool {
         self.addresses.iter().any(is_wildcard)
     }
@@ -32,14 +30,12 @@ impl Member {
 impl View {
     /// A server that the others could not find with this view. If all servers are on one machine, a wildcard is good
     /// enough.
-    #[doc(hidden)]
     pub fn unlocatable_member(&self) -> Option<&Member> {
         let is_one_machine = self.members.len() > 1 && self.members.values().flat_map(Member::hosts).all(is_local);
         self.members.values().find(|member| member.has_wildcard() && !is_one_machine)
     }
 
     /// This view, with each wildcard replaced by the host that `known` has for the same server.
-    #[doc(hidden)]
     pub fn with_hosts_of(&self, known: &View) -> View {
         let mut named = self.clone();
         for member in named.members.values_mut().filter(|_| self.unlocatable_member().is_some()) {

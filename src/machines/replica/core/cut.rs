@@ -136,7 +136,6 @@ impl Storage {
 }
 
 impl Replica {
-    #[doc(hidden)]
     #[inline]
     pub fn take_rewind(&mut self) -> Option<RewindOrder> {
         let Rewinding { to, .. } = self.core.storage.rewinding.filter(|it| !it.is_ordered)?;

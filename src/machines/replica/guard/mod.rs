@@ -237,7 +237,6 @@ impl Guard {
     }
 
     /// The caller whose proof the last call has completed. Where none is required, other callers are admitted, too.
-    #[doc(hidden)]
     pub fn take_proven(&mut self) -> Option<LinkId> {
         self.proven.take()
     }

@@ -17,7 +17,6 @@ pub trait BootMedia {
     /// From its start. Boots open each snapshot once more than they read one, for its header alone.
     fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>>;
     /// [`snapshot::load`], for a file of [`BootMedia::read_snapshot`]. A driver may use several cores for it.
-    #[doc(hidden)]
     fn load_snapshot(&self, file: Box<dyn Read>, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
         snapshot::load(file, rules, more)
     }
@@ -37,7 +36,6 @@ pub trait BootMedia {
         Ok(Epochs::default())
     }
     /// The readable notes of both directories.
-    #[doc(hidden)]
     fn notes(&self) -> io::Result<Vec<ProgressNote>> {
         Ok(Vec::new())
     }

@@ -53,26 +53,22 @@ impl Snapshots {
 
 impl Replica {
     /// Whether the regular purge asks what the history needs. The driver then looks at [`Replica::standing`] often.
-    #[doc(hidden)]
     pub fn spare_history(&mut self, is_on: bool) {
         self.core.storage.snapshots.sparing.is_on = is_on;
     }
 
     /// The answer to [`Standing::purge_retains`].
-    #[doc(hidden)]
     pub fn on_spared(&mut self, spared: Spared) {
         let sparing = &mut self.core.storage.snapshots.sparing;
         sparing.answer = sparing.asked.take().map(|_| spared);
     }
 
     /// To be carried out before the disk effects so far.
-    #[doc(hidden)]
     pub fn take_succession(&mut self) -> Option<Succession> {
         self.core.storage.succession.take()
     }
 
     /// `None` while the disk has no lineage that counts: it is damaged, or being replaced.
-    #[doc(hidden)]
     pub fn standing(&self) -> Option<Standing> {
         let (journal, snapshots) = (&self.core.storage.journal, &self.core.storage.snapshots);
         let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
