@@ -165,7 +165,7 @@ impl Tree {
         }
     }
 
-    /// A new znode, its parent's first child.
+    /// Adds a new znode.
     pub(super) fn link(&mut self, hash: PathHash, node: Znode, pzxid: Zxid, cversion: i32, parent: u32) -> u32 {
         let slot = self.slab.take();
         self.keep(slot);
@@ -174,7 +174,8 @@ impl Tree {
         *self.slab.at_mut(slot) = Slot::new(node, parent);
         self.slab.set_stat(slot, pzxid, cversion);
         if parent != NIL {
-            self.slab.thread(slot, parent);
+            let prev = self.shortcuts.predecessor(&self.slab, slot, parent);
+            self.slab.thread(slot, parent, prev);
             self.slab.count_below(parent, 1, bytes);
         }
         if slot != ROOT {
@@ -215,17 +216,10 @@ impl Tree {
         self.keep(slot);
         let node = was.znode().clone();
         self.count_in(slot, &node, pzxid, cversion);
-        let (parent, prev, next) = (was.parent, was.prev, was.next);
+        let (parent, prev) = (was.parent, was.prev);
         *self.slab.at_mut(slot) = was;
         self.slab.set_stat(slot, pzxid, cversion);
-        match prev {
-            NIL => self.slab.family_mut(parent).first_child = slot,
-            prev => self.slab.at_mut(prev).next = slot,
-        }
-        if next != NIL {
-            self.slab.at_mut(next).prev = slot;
-        }
-        self.slab.family_mut(parent).num_children += 1;
+        self.slab.thread(slot, parent, prev);
         self.slab.count_below(parent, 1, node.data_len() as i64);
         self.names.insert(self.names.hash(node.path_bytes()), slot);
     }

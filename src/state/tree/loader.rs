@@ -136,8 +136,9 @@ impl TreeLoader {
                 let found = tree.slot_of_bytes(parent_path);
                 last_parent = found.ok_or_else(|| LoadError::NoParent(node.path().into()))?;
             }
-            tree.slab.thread(slot, last_parent);
+            tree.slab.thread(slot, last_parent, NIL);
         }
+        tree.slab.sort_siblings();
         tree.slab.count_all_below();
         tree.acls.sweep();
         tree.complete();

@@ -44,6 +44,7 @@ mod model;
 mod prefetch;
 mod quota;
 mod read_point;
+mod siblings;
 mod slab;
 mod snapshot;
 mod store;

@@ -366,6 +366,10 @@ fn the_tree_its_copy_and_the_model_agree() {
     }
 }
 
+fn paths(tree: &Tree) -> Vec<String> {
+    tree.below(super::slab::ROOT).map(|slot| tree.slab.at(slot).znode().path().into()).collect()
+}
+
 /// Equal to the order of children and the ids of lists.
 fn same(one: &Tree, other: &Tree) {
     let walk = |tree: &Tree| {
@@ -416,6 +420,7 @@ fn a_snapshot_is_the_moment_it_began_and_loads_as_such() {
                 apply(&mut tree, &generator.write(&mut model));
             }
             let (then, digest) = (model.clone(), tree.digest());
+            let listed = paths(&tree);
             tree.snapshot_begin();
             let mut loader = Tree::loader(RULES);
             tree.acls().for_each(|(id, list)| loader.acl(id, list.clone()));
@@ -449,6 +454,7 @@ fn a_snapshot_is_the_moment_it_began_and_loads_as_such() {
                 then.recount(of);
             }
             then.must_equal(&loaded);
+            assert_eq!(paths(&loaded), listed, "the order of children");
             assert_eq!(loaded.digest(), digest);
             assert_eq!(loaded.digest_from_scratch(), digest);
             if round % 2 == 0 {

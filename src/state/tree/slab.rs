@@ -249,17 +249,20 @@ impl Slab {
         Some((was.pzxid, was.cversion))
     }
 
-    /// Makes a znode the first child of its parent.
+    /// Puts a znode into its parent's list, behind `prev`; with `NIL`, in front.
     #[inline]
-    pub fn thread(&mut self, slot: u32, parent: u32) {
+    pub fn thread(&mut self, slot: u32, parent: u32, prev: u32) {
         let family = self.family_mut(parent);
         family.num_children += 1;
-        let first = std::mem::replace(&mut family.first_child, slot);
-        if first != NIL {
-            self.at_mut(first).prev = slot;
+        let next = match prev {
+            NIL => std::mem::replace(&mut family.first_child, slot),
+            prev => std::mem::replace(&mut self.at_mut(prev).next, slot),
+        };
+        if next != NIL {
+            self.at_mut(next).prev = slot;
         }
         let place = self.at_mut(slot);
-        (place.parent, place.next, place.prev) = (parent, first, NIL);
+        (place.parent, place.next, place.prev) = (parent, next, prev);
     }
 
     /// Adds `znodes` and `bytes` of data, which may be negative, to the totals of `parent` and all its ancestors.
@@ -389,7 +392,7 @@ mod tests {
         let [parent, child, other] = [1, 2, 3].map(|zxid| put(&mut slab, zxid));
         slab.set_stat(child, Zxid(2), 0);
         assert_eq!((slab.families.len(), slab.family(slab.at(child))), (0, Family::none(Zxid(2))));
-        slab.thread(child, parent);
+        slab.thread(child, parent, NIL);
         slab.set_stat(parent, Zxid(2), 1);
         let family = Family { cversion: 1, num_children: 1, first_child: child, ..Family::none(Zxid(2)) };
         assert_eq!((slab.families[0].len(), slab.family(slab.at(parent))), (1, family));

@@ -10,6 +10,7 @@ use super::digest::Digests;
 use super::edit::Undo;
 use super::long_values::LongValues;
 use super::prefetch::Prefetched;
+use super::siblings::Shortcuts;
 use super::slab::{Family, NIL, ROOT, Slab, Slot};
 use super::snapshot::SnapshotWalk;
 use super::znode::{AclId, Meta, TreeRules, Znode, ZnodeKind, text};
@@ -26,6 +27,7 @@ pub struct Tree {
     /// As `found`, for parents: several children of one znode are often created one after the other.
     found_parent: Cell<u32>,
     pub(super) prefetched: Prefetched,
+    pub(super) shortcuts: Shortcuts,
     pub(super) acls: AclTable,
     pub(super) ephemerals: BTreeMap<SessionId, BTreeSet<u32>>,
     pub(super) ephemeral_count: usize,
@@ -63,6 +65,7 @@ impl Tree {
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
             prefetched: Prefetched::new(),
+            shortcuts: Shortcuts::default(),
             acls: AclTable::new(rules.secret),
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -104,6 +107,7 @@ impl Tree {
             found: Cell::new(ROOT),
             found_parent: Cell::new(ROOT),
             prefetched: Prefetched::new(),
+            shortcuts: Shortcuts::default(),
             acls: self.acls.clone(),
             ephemerals: self.ephemerals.clone(),
             ephemeral_count: self.ephemeral_count,

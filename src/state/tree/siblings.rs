@@ -1,0 +1,150 @@
+//! The order of siblings: by czxid and then by name, the greatest first. It depends on the znodes alone, so members with
+//! equal trees list children alike. Insertion and loading keep the order, and a listing pays nothing for it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ringkeeper_wire::base::Zxid;
+
+use super::slab::{NIL, Slab};
+
+/// A search leaves a shortcut after so many siblings.
+const STRIDE: usize = 16;
+
+/// Starting points among the siblings that one multi creates. Without them, a multi would take quadratic time.
+#[derive(Default)]
+pub(super) struct Shortcuts {
+    czxid: Zxid,
+    /// By parent and path. A slot may have been freed or reused since.
+    slots: BTreeMap<(u32, Box<[u8]>), u32>,
+}
+
+impl Shortcuts {
+    /// The sibling behind which the new znode in `slot` belongs; `NIL` if it comes first. Such a sibling is of the same
+    /// transaction, so no [`ReadPoint`](super::ReadPoint) has seen it.
+    #[inline]
+    pub fn predecessor(&mut self, slab: &Slab, slot: u32, parent: u32) -> u32 {
+        let family = slab.family(slab.at(parent));
+        if slab.precedes(family.first_child, slot) { self.search(slab, slot, parent, family.first_child) } else { NIL }
+    }
+
+    #[inline(never)]
+    fn search(&mut self, slab: &Slab, slot: u32, parent: u32, first: u32) -> u32 {
+        let czxid = slab.at(slot).znode().czxid();
+        if std::mem::replace(&mut self.czxid, czxid) != czxid {
+            self.slots.clear();
+        }
+        let (mut at, mut steps) = (self.nearest(slab, slot, parent).unwrap_or(first), 0);
+        while slab.precedes(slab.at(at).next, slot) {
+            (at, steps) = (slab.at(at).next, steps + 1);
+            if steps % STRIDE == 0 {
+                self.slots.insert((parent, slab.at(at).znode().path_bytes().into()), at);
+            }
+        }
+        at
+    }
+
+    /// The last shortcut in front of the znode in `slot`. Drops the outdated ones that it meets.
+    fn nearest(&mut self, slab: &Slab, slot: u32, parent: u32) -> Option<u32> {
+        if self.slots.is_empty() {
+            return None;
+        }
+        let from = (parent, slab.at(slot).znode().path_bytes().into());
+        loop {
+            let (key, &at) = self.slots.range(&from..).next().filter(|(key, _)| key.0 == parent)?;
+            let is_there = slab.at(at).node.as_ref().is_some_and(|node| node.has_path(&key.1));
+            if is_there && slab.at(at).parent == parent && slab.precedes(at, slot) {
+                return Some(at);
+            }
+            self.slots.remove(&key.clone());
+        }
+    }
+}
+
+impl Slab {
+    /// Whether `sibling` was created together with the znode in `slot`, and comes before it.
+    #[inline]
+    fn precedes(&self, sibling: u32, slot: u32) -> bool {
+        sibling != NIL && {
+            let (sibling, node) = (self.at(sibling).znode(), self.at(slot).znode());
+            sibling.czxid() == node.czxid() && sibling.path_bytes() > node.path_bytes()
+        }
+    }
+
+    /// Orders all lists of siblings in a tree that has just been loaded.
+    pub(super) fn sort_siblings(&mut self) {
+        // One pass in the order of the slots reads each znode once, and mostly from consecutive memory.
+        let czxids = Vec::from_iter((0..self.end()).map(|slot| self.at(slot).znode().czxid()));
+        let begins_list = |slot: &u32| self.at(*slot).prev == NIL && self.at(*slot).next != NIL;
+        let mut siblings = Vec::new();
+        for first in Vec::from_iter((0..self.end()).filter(begins_list)) {
+            siblings.clear();
+            siblings.extend(std::iter::successors(Some(first), |at| Some(self.at(*at).next).filter(|it| *it != NIL)));
+            let name = |slot: &u32| Reverse(self.at(*slot).znode().path_bytes());
+            siblings.sort_unstable_by_key(|slot| Reverse(czxids[*slot as usize]));
+            for together in siblings.chunk_by_mut(|one, other| czxids[*one as usize] == czxids[*other as usize]) {
+                together.sort_unstable_by_key(name);
+            }
+            let parent = self.at(first).parent;
+            let family = self.family_mut(parent);
+            (family.first_child, family.num_children) = (NIL, 0);
+            siblings.iter().rev().for_each(|slot| self.thread(*slot, parent, NIL));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::base::SplitMix64;
+
+    use super::super::{Meta, Tree, TreeRules, Znode};
+    use super::*;
+
+    fn toggle(tree: &mut Tree, path: &str, czxid: i64) {
+        if let Some(slot) = tree.slot_of(path) {
+            tree.unlink(slot);
+        } else {
+            tree.insert_builtin(&Znode::new(&Meta { czxid: Zxid(czxid), ..Meta::default() }, path, None));
+        }
+    }
+
+    fn listed(tree: &Tree, parent: &str) -> Vec<(Zxid, String)> {
+        tree.child_nodes(&tree.get(parent).unwrap()).map(|it| (it.znode().czxid(), it.path().into())).collect()
+    }
+
+    #[test]
+    fn large_multis_rollbacks_and_a_copy_for_a_learner_give_one_order() {
+        let (mut tree, mut rng) = (Tree::new(TreeRules::default()), SplitMix64(1));
+        let parents = ["/a", "/b"];
+        parents.iter().for_each(|parent| toggle(&mut tree, parent, 1));
+        for round in 4..40 {
+            tree.savepoint();
+            for _ in 0..rng.below(1500) {
+                toggle(&mut tree, &format!("{}/{}", parents[rng.below(2) as usize], rng.below(400)), round / 2);
+            }
+            if round % 2 == 0 {
+                tree.rollback()
+            } else {
+                tree.release()
+            }
+            let (mut image, mut loader) = (tree.image(), Tree::loader(TreeRules::default()));
+            while let Some(node) = image.next_znode() {
+                loader.node(node.znode.clone(), node.pzxid, node.cversion);
+            }
+            let copy = loader.finish(0).unwrap();
+            for parent in ["/", "/zookeeper", "/a", "/b"] {
+                assert!(listed(&tree, parent).iter().rev().is_sorted(), "{parent} in round {round}");
+                assert_eq!(listed(&copy, parent), listed(&tree, parent));
+            }
+        }
+    }
+
+    #[test]
+    fn a_search_begins_near_its_goal() {
+        let mut tree = Tree::new(TreeRules::default());
+        (0..5000).rev().for_each(|n| toggle(&mut tree, &format!("/{n:04}"), 1));
+        let last = tree.slot_of("/0000").unwrap();
+        let start = tree.shortcuts.nearest(&tree.slab, last, tree.slab.at(last).parent).unwrap();
+        assert!(tree.slab.at(start).znode().path() <= "/0017");
+    }
+}
