@@ -126,6 +126,8 @@ STEPS += [
       for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
     Step("models-long", [NIGHTLY], [cargo.command("test", "--lib", "sessions::models", "--", "--nocapture")],
          environment={"RINGKEEPER_LARGE_MODELS": "1"}),
+    Step("accidents-long", [NIGHTLY], [cargo.command("test", "--lib", "an_undo_takes_back_the_accident")],
+         environment={"RINGKEEPER_ACCIDENTS": "100000"}),
     Step("fuzz-long", [NIGHTLY], [cargo.command("test", "--test", "fuzz")], environment={"RINGKEEPER_FUZZ_TIMES": "7"}),
 ]
 

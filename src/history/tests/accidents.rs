@@ -250,22 +250,12 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<(), String> {
     Ok(())
 }
 
-fn run_all(seeds: std::ops::Range<u64>) {
-    for seed in seeds {
+#[test]
+fn an_undo_takes_back_the_accident_and_keeps_the_work_of_others() {
+    for seed in 0..std::env::var("RINGKEEPER_ACCIDENTS").map_or(1000, |count| count.parse().unwrap()) {
         let op = [Op::Delete, Op::Delete, Op::SetData, Op::SetAcl][seed as usize % 4];
         run(seed, op, inverse).unwrap_or_else(|why| panic!("{why}"));
     }
-}
-
-#[test]
-fn an_undo_takes_back_the_accident_and_keeps_the_work_of_others() {
-    run_all(0..1000);
-}
-
-#[test]
-#[ignore = "takes minutes"]
-fn so_it_does_in_100_000_stories() {
-    run_all(0..100_000);
 }
 
 #[test]
