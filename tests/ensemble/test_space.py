@@ -14,7 +14,7 @@ from pathlib import Path
 from cluster import Cluster
 from desk import http
 from disk import mount_small
-from member import Member, expect, wait_for
+from member import Failed, Member, expect, wait_for
 
 import servers  # isort: skip
 from skips import Skipped  # isort: skip
@@ -371,6 +371,32 @@ def test_a_restore_without_room_is_refused():
         writer.check(server)
 
 
+def elect_without_room(cluster: Cluster, full: Member) -> Member:
+    """Kills the leader, so that `full` needs room for an epoch. Returns the killed member.
+
+    This is repeated if a deletion that was under way gives room back, or if the journal needs room first.
+    """
+    def waits() -> bool:
+        return "no room for an epoch" in full.words
+
+    for _ in range(5):
+        if (leader := cluster.leader()) is full:
+            full.stop()
+            leader = cluster.leader()
+            full.launch()
+        cluster.wait_serving()
+        filler = fill(full)
+        leader.kill()
+        wait_for("a leader, or a full disk", lambda: gauge(full, "full") or any(it.mode == "leader" for it in cluster.awake()), 20)
+        if gauge(full, "full"):
+            with contextlib.suppress(Failed):
+                wait_for("the next message", waits, 12)
+                return leader
+        filler.unlink()
+        leader.launch()
+    raise Failed(f"{full} never lacks room for an epoch: {full.last_words}")
+
+
 def test_another_program_and_members():
     with small(3) as cluster:
         full = cluster.leader()
@@ -393,10 +419,8 @@ def test_another_program_and_members():
         # Only the epoch needs room, and without this member there is no quorum.
         reload(full, FORBIDDEN)
         says(full, "SIGHUP: taken")
-        filler = fill(full)
-        leader.kill()
-        says(full, "no room for an epoch")
-        filler.unlink()
+        leader = elect_without_room(cluster, full)
+        (full.data / "filler").unlink()
         writer.check(full)
         leader.launch()
         cluster.check_same()
