@@ -82,7 +82,7 @@ def installed_rolled_and_scaled_as_the_manual_says():
 def a_volume_is_replaced():
     home()
     with writing(HOSTS):
-        shell("kubectl delete pvc/data-zk-zookeeper-1 pod/zk-zookeeper-1")
+        shell("kubectl delete pvc/data-zk-zookeeper-1 --wait=false; kubectl delete pod/zk-zookeeper-1")
         voters(3)
 
 
