@@ -105,6 +105,7 @@ fn the_defaults_of_the_table_are_the_defaults_of_the_structs() {
     let (written, silent) = (good(&text), good(""));
     assert_eq!(warnings(&written), Vec::<String>::new());
     assert_eq!(written.refusals, vec![]);
+    assert_eq!(written.server, silent.server);
     assert_eq!(
         (written.client, written.auth, written.znode, written.journal, written.cores, written.quorum),
         (silent.client, silent.auth, silent.znode, silent.journal, silent.cores, silent.quorum)
@@ -222,7 +223,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
         ("minSessionTimeout=70000", "is larger than maxSessionTimeout (60000 ms)"),
         ("electionAlg=2", "electionAlg=2 is not an election algorithm; write electionAlg=3"),
         ("peerType=boss", "peerType=boss is not a role; write participant or observer"),
-        ("localSessionsEnabled=yes", "localSessionsEnabled=yes is not a truth value; write true or false"),
+        ("localSessionsEnabled=yes", "localSessionsEnabled=yes is not a boolean; write true or false"),
         ("metricsProvider.className=com.example.X", "is not a known metrics provider"),
         ("autopurge.purgeInterval=often", "is not an interval"),
         ("DigestAuthenticationProvider.digestAlg=MD4", "is not a supported hash; write one of SHA-1"),
@@ -231,7 +232,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
             "enforce.auth.enabled=true\nenforce.auth.schemes=magic",
             "/c/zoo.cfg:4: enforce.auth.schemes=magic names the unknown scheme \"magic\"",
         ),
-        ("enforce.auth.enabled=on", "is not a truth value"),
+        ("enforce.auth.enabled=on", "is not a boolean"),
         ("standaloneEnabled=false", "no participant is listed"),
         ("dataDir=", "dataDir= names no directory"),
         ("snapCount=\\u12", "/c/zoo.cfg:3: a \\u is not a unicode escape"),
@@ -239,7 +240,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
         ("ringkeeper.shardCpus=3-1", "is not a list of CPUs: the range 3-1 runs backwards"),
         ("ringkeeper.journalCpus=3-1", "is not a list of CPUs"),
         ("ringkeeper.replicationCpu=x", "is not a CPU number"),
-        ("ringkeeper.pin=maybe", "is not a truth value"),
+        ("ringkeeper.pin=maybe", "is not a boolean"),
     ] {
         let found = error(text);
         assert!(found.contains(expected), "{text}\n  found    {found}\n  expected {expected}");
@@ -258,7 +259,7 @@ fn fatal_problems_say_where_and_what_would_be_right() {
 #[test]
 fn native_booleans_are_strict_and_property_booleans_lenient() {
     assert!(good("reconfigEnabled=TRUE").quorum.reconfig_enabled);
-    assert!(error("reconfigEnabled=1").contains("not a truth value"));
+    assert!(error("reconfigEnabled=1").contains("not a boolean"));
     assert!(good("enforceQuota=TrUe").auth.enforce_quota);
     let odd = good("digest.enabled=yes");
     assert!(!odd.journal.digest_enabled);

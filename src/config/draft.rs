@@ -169,8 +169,8 @@ impl Draft {
                 set(self, number);
             }
             Reading::NativeBool(set) => {
-                let truth = value::strict_bool(text)
-                    .ok_or_else(|| setting.wrong("is not a truth value", "write true or false"))?;
+                let truth =
+                    value::strict_bool(text).ok_or_else(|| setting.wrong("is not a boolean", "write true or false"))?;
                 set(self, truth);
             }
             Reading::Number(min, max, set) => {

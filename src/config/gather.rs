@@ -160,7 +160,7 @@ fn note_lines_that_apache_ignores(draft: &mut Draft, gathered: &Gathered, withou
         let mut text = format!("{name} takes effect here, but Apache ignores this line and reads only -D{name}");
         if name == "jute.maxbuffer" {
             let bytes = [apaches, key.default].into_iter().find_map(|it| value::decode_long(it)?.try_into().ok());
-            draft.config.client.apache_max_buffer_bytes = bytes;
+            draft.config.server.apache_max_buffer_bytes = bytes;
             text += ". While a member runs Apache, writes that it could not take are refused";
         }
         draft.notice(NoticeLevel::Info, &line.place, text);

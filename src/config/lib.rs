@@ -6,7 +6,7 @@
 //! draft.rs        applies a setting by its row     parsers.rs, secure.rs, login.rs, http.rs   rows with own rules
 //! ensemble.rs     server.N, group, weight          gather.rs    which of several values counts
 //! assemble.rs, membership.rs, ports.rs   what depends on several keys
-//! model.rs, quorum.rs   the result                 placement.rs executors on CPUs
+//! model.rs, quorum.rs, server.rs   the result      placement.rs executors on CPUs
 //! topology.rs, cgroup.rs   the host's CPUs         thread_plan.rs   all threads on those
 //! environment/    a container's variables as a zoo.cfg
 //! history_files.rs   the history's files in the configured directories
@@ -25,6 +25,7 @@ mod draft;
 pub mod ensemble;
 pub mod environment;
 pub mod error;
+mod former;
 mod gather;
 mod history;
 pub mod history_files;
@@ -46,6 +47,7 @@ pub mod quorum;
 pub mod rewrite;
 mod script;
 mod secure;
+mod server;
 pub mod thread_plan;
 pub mod topology;
 mod value;
@@ -58,7 +60,6 @@ pub use cpuset::CpuSet;
 pub use draft::Setting;
 pub use ensemble::{EnsembleConfig, Role};
 pub use error::{ConfigError, ConfigErrorKind, ConfigNotice, NoticeLevel, Place};
-pub use history::history_bounds;
 pub use http::{HttpConfig, HttpPort};
 pub use live::{LIVE_KEYS, Reloaded};
 pub use load::Machine;
@@ -71,6 +72,7 @@ pub use placement::{Core, Placement, placement};
 pub use properties::{replace_settings, value_in};
 pub use quorum::QuorumConfig;
 use ringkeeper_auth::tls;
+use server::ServerConfig;
 
 /// The whole configuration of a server. Plain data; made by [`Config::load`] or [`Config::default_for_dev`].
 #[derive(Clone, Debug, PartialEq)]
@@ -90,6 +92,7 @@ pub struct Config {
     pub http: HttpConfig,
     pub console: ConsoleConfig,
     pub cores: CoresConfig,
+    pub server: ServerConfig,
     /// Knobs of replication; a standalone server does not use them.
     pub quorum: QuorumConfig,
     /// The members, if this is one of several.
@@ -171,6 +174,7 @@ impl Config {
             http: HttpConfig::default(),
             console: ConsoleConfig::default(),
             cores: CoresConfig::default(),
+            server: ServerConfig::default(),
             quorum: QuorumConfig::default(),
             ensemble: None,
             log_level: tracing::Level::INFO,

@@ -1,7 +1,6 @@
 //! The settings that a running server takes on SIGHUP, and what becomes of its configuration then.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU64;
 
 use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, assemble};
 
@@ -119,29 +118,6 @@ impl Config {
             && !self.effective.iter().any(|setting| setting.key == "snapCount" && setting.place.is_some())
     }
 
-    pub fn election_hold_ms(&self) -> u64 {
-        let ms = super::value::parse_long(self.value("ringkeeper.electionHoldMs")).and_then(|ms| ms.try_into().ok());
-        ms.unwrap_or(ringkeeper_wire::base::limits::ELECTION_HOLD_MS)
-    }
-
-    pub fn leader_timeout_ms(&self) -> u64 {
-        let ms = super::value::parse_long(self.value("ringkeeper.leaderTimeoutMs")).and_then(|ms| ms.try_into().ok());
-        ms.unwrap_or(ringkeeper_wire::base::limits::LEADER_TIMEOUT_MS)
-    }
-
-    pub fn leader_priority(&self) -> u8 {
-        super::value::parse_long(self.value("ringkeeper.leaderPriority")).and_then(|it| it.try_into().ok()).unwrap_or(0)
-    }
-
-    pub fn handshake_limit(&self) -> Option<usize> {
-        let limit = super::value::parse_long(self.value("netty.server.outstandingHandshake.limit"))?;
-        usize::try_from(limit).ok().filter(|limit| *limit > 0)
-    }
-
-    pub fn drops_handshakes_early(&self) -> bool {
-        self.value("netty.server.earlyDropSecureConnectionHandshakes").eq_ignore_ascii_case("true")
-    }
-
     /// With TLS, the default is what one core signs with the slowest usual key.
     pub fn drain_per_second(&self) -> u64 {
         let is_chosen = self.quorum.drain_per_second != super::QuorumConfig::default().drain_per_second
@@ -149,33 +125,11 @@ impl Config {
         if self.client.secure.is_on() && !is_chosen { 200 } else { self.quorum.drain_per_second.into() }
     }
 
-    pub fn stop_delay_ms(&self) -> i64 {
-        super::value::parse_long(self.value("ringkeeper.stopDelayMs")).unwrap_or(0)
-    }
-
-    pub fn commits_early(&self) -> bool {
-        super::value::strict_bool(self.value("ringkeeper.earlyCommit")) == Some(true)
-    }
-
-    pub fn has_linearizable_reads(&self) -> bool {
-        super::value::strict_bool(self.value("ringkeeper.linearizableReads")) == Some(true)
-    }
-
-    pub fn withheld_keeper_flags(&self) -> ringkeeper_state::words::KeeperFlags {
-        ringkeeper_state::words::KeeperFlags::parse(self.value("ringkeeper.withholdKeeperFlags")).unwrap_or_default()
-    }
-
-    /// `None`: no limit.
-    pub fn backup_bytes_per_second(&self) -> Option<NonZeroU64> {
-        let mib = super::value::parse_long(self.value("ringkeeper.backupMbPerSecond"))?;
-        NonZeroU64::new(u64::try_from(mib).ok()? << 20)
-    }
-
-    pub(super) fn value(&self, key: &str) -> &str {
+    fn value(&self, key: &str) -> &str {
         self.effective.iter().find(|setting| setting.key == key).map_or("", |setting| &setting.value)
     }
 
-    fn with_live(&self, Config { client, auth, znode, journal, log_level, .. }: Config) -> Config {
+    fn with_live(&self, Config { client, auth, znode, journal, log_level, server, .. }: Config) -> Config {
         let mut config = Config { log_level, ..self.clone() };
         config.client = ClientConfig {
             min_session_timeout_ms: client.min_session_timeout_ms,
@@ -200,6 +154,7 @@ impl Config {
         config.journal.snap_retain_count = journal.snap_retain_count;
         config.journal.purge_interval_ms = journal.purge_interval_ms;
         config.journal.purge_when_full = journal.purge_when_full;
+        config.server.history = server.history;
         config
     }
 }
@@ -220,10 +175,7 @@ mod tests {
             let mut tried = ["7000", "0.5", "true", "false", "debug", "mntr", "QuotaExceeded", "/a"]
                 .into_iter()
                 .filter_map(|value| with(key, value));
-            let has_effect = |new: &Config| {
-                Config { effective: running.effective.clone(), ..new.clone() } != running
-                    || new.history_bounds() != running.history_bounds()
-            };
+            let has_effect = |new: &Config| Config { effective: running.effective.clone(), ..new.clone() } != running;
             let new = tried.find(|new| new.warnings == running.warnings && has_effect(new)).expect(key);
             let reloaded = running.reloaded(&new).unwrap();
             assert_eq!((&reloaded.config, reloaded.taken.len(), reloaded.waiting.len()), (&new, 1, 0), "{key}");

@@ -44,8 +44,6 @@ pub struct ClientConfig {
     pub jute_max_buffer_bytes: u32,
     /// A jute string or buffer may be as long as `jute_max_buffer_bytes` plus this, at least 1024 (J-11).
     pub jute_max_buffer_extra_bytes: u32,
-    /// The `jute.maxbuffer` that Apache has with these files, if zoo.cfg sets another one.
-    pub apache_max_buffer_bytes: Option<u32>,
     /// Server-wide requests in flight above which a connection with outstanding requests is no longer read (W-16).
     pub global_outstanding_limit: u32,
     /// A connection without a session is closed after this long (W-10).
@@ -106,7 +104,6 @@ impl Default for ClientConfig {
             max_cnxns: 0,
             jute_max_buffer_bytes: 1_048_575,
             jute_max_buffer_extra_bytes: 1_048_575,
-            apache_max_buffer_bytes: None,
             global_outstanding_limit: 1000,
             sessionless_cnxn_timeout_ms: 10_000,
             large_request_threshold_bytes: None,

@@ -78,11 +78,12 @@ fn directory(draft: &mut Draft, setting: &Setting) -> Result<PathBuf, ConfigErro
     Ok(path)
 }
 
-pub(super) fn keeper_flags(_: &mut Draft, setting: &Setting) -> ConfigResult {
-    KeeperFlags::parse(&setting.value).map(drop).ok_or_else(|| {
+pub(super) fn keeper_flags(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    draft.config.server.withheld_keeper_flags = KeeperFlags::parse(&setting.value).ok_or_else(|| {
         let names = Vec::from_iter(KeeperFlags::default().each().map(|(name, _)| name)).join(", ");
         setting.wrong("is not a list of Keeper's feature flags", format!("write all, or some of {names}"))
-    })
+    })?;
+    Ok(())
 }
 
 pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigResult {
@@ -292,8 +293,14 @@ pub(super) fn shard_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
     Ok(())
 }
 
-pub(super) fn helper_cpus(_: &mut Draft, setting: &Setting) -> ConfigResult {
-    cpus(setting).map(drop)
+pub(super) fn journal_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    draft.config.server.journal_cpus = Some(cpus(setting)?);
+    Ok(())
+}
+
+pub(super) fn background_cpus(draft: &mut Draft, setting: &Setting) -> ConfigResult {
+    draft.config.server.background_cpus = Some(cpus(setting)?);
+    Ok(())
 }
 
 pub(super) fn audit_when_full(draft: &mut Draft, setting: &Setting) -> ConfigResult {
@@ -347,7 +354,7 @@ pub(super) fn requires_sasl(draft: &mut Draft, setting: &Setting) -> ConfigResul
 fn is_on(setting: &Setting) -> Result<bool, ConfigError> {
     let is_off = ["no", "off", "0"].iter().any(|word| setting.value.eq_ignore_ascii_case(word));
     let truth = value::strict_bool(&setting.value).or(is_off.then_some(false));
-    truth.ok_or_else(|| setting.wrong("is not a truth value", "write true or false"))
+    truth.ok_or_else(|| setting.wrong("is not a boolean", "write true or false"))
 }
 
 /// Decides which schemes are enforced once all keys are known.

@@ -45,7 +45,8 @@ impl ThreadPlan {
 
 /// Isolated CPUs may be reserved for another program. They count only if a setting names them, or there are no others.
 pub fn usable(topology: &Topology, config: &Config) -> Topology {
-    let sets = [named(config, JOURNAL_KEY), named(config, BACKGROUND_KEY), config.cores.shard_cpus.clone()];
+    let sets =
+        [config.server.journal_cpus.clone(), config.server.background_cpus.clone(), config.cores.shard_cpus.clone()];
     let is_named = |cpu| config.cores.replication_cpu == Some(cpu) || sets.iter().flatten().any(|it| it.contains(cpu));
     let mut usable = topology.clone();
     if topology.cpus.iter().any(|cpu| !cpu.is_isolated) {
@@ -58,16 +59,16 @@ pub fn usable(topology: &Topology, config: &Config) -> Topology {
 pub fn names_cpus(config: &Config) -> bool {
     config.cores.shard_cpus.is_some()
         || config.cores.replication_cpu.is_some()
-        || [JOURNAL_KEY, BACKGROUND_KEY].iter().any(|key| named(config, key).is_some())
+        || named_for_helpers(config).iter().any(Option::is_some)
 }
 
-fn named(config: &Config, key: &str) -> Option<CpuSet> {
-    config.value(key).parse().ok()
+fn named_for_helpers(config: &Config) -> [Option<&CpuSet>; 2] {
+    [config.server.journal_cpus.as_ref(), config.server.background_cpus.as_ref()]
 }
 
 fn check_helper_cpus(mask: &CpuSet, config: &Config) -> Result<(), ConfigError> {
-    for key in [JOURNAL_KEY, BACKGROUND_KEY] {
-        let Some(cpus) = named(config, key) else { continue };
+    for (key, cpus) in [JOURNAL_KEY, BACKGROUND_KEY].into_iter().zip(named_for_helpers(config)) {
+        let Some(cpus) = cpus else { continue };
         if !config.cores.pin {
             let problem = format!("ringkeeper.pin=false leaves the CPUs to the kernel, but {key} names some");
             return Err(contradiction(problem, "remove one or the other"));
@@ -81,7 +82,7 @@ fn check_helper_cpus(mask: &CpuSet, config: &Config) -> Result<(), ConfigError> 
 
 /// Executors keep off the CPUs that are named for helpers only, unless no others are left.
 fn without_helpers(topology: &Topology, config: &Config) -> Topology {
-    let (cores, helpers) = (&config.cores, [JOURNAL_KEY, BACKGROUND_KEY].map(|key| named(config, key)));
+    let (cores, helpers) = (&config.cores, named_for_helpers(config));
     let mut rest = topology.clone();
     rest.cpus.retain(|&Cpu { number, .. }| {
         cores.replication_cpu == Some(number)
@@ -95,7 +96,7 @@ fn executors(topology: &Topology, config: &Config) -> Result<Placement, ConfigEr
     let cores = &config.cores;
     let (free, rationed) = (without_helpers(topology, config), topology.rationed());
     // Replication stays near a journal that has been placed.
-    let journal = named(config, JOURNAL_KEY).and_then(|cpus| topology.get(*cpus.as_slice().first()?));
+    let journal = config.server.journal_cpus.clone().and_then(|cpus| topology.get(*cpus.as_slice().first()?));
     let near_journal =
         journal.and_then(|it| free.cpus.iter().copied().min_by_key(|cpu| (cpu.node != it.node, cpu.core != it.core)));
     let first = cores.replication_cpu.or_else(|| cores.shard_cpus.as_ref()?.as_slice().first().copied());
@@ -124,7 +125,7 @@ impl HelperCpus {
         let first_of = |choices: &[&dyn Fn(&Cpu) -> bool]| {
             choices.iter().map(|choice| topology.select(choice)).find(|cpus| !cpus.is_empty())
         };
-        let background = named(config, BACKGROUND_KEY);
+        let background = config.server.background_cpus.clone();
 
         // An operator who has named the shards' CPUs has left the other cores to something else, such as interrupts.
         let suits_journal = |cpu: &Cpu| {
@@ -136,7 +137,10 @@ impl HelperCpus {
         let suitable =
             topology.order_from(replica).into_iter().filter_map(|cpu| topology.get(cpu)).filter(suits_journal);
         let own = suitable.min_by_key(|cpu| cpu.core != replica.core).or(replica.is_isolated.then_some(replica));
-        let journal = named(config, JOURNAL_KEY)
+        let journal = config
+            .server
+            .journal_cpus
+            .clone()
             .or_else(|| first_of(&[&|cpu| Some(*cpu) == own, &|cpu| is_near(cpu) && taken.contains(cpu.number)]))?;
 
         // The scheduler does not spread threads over isolated CPUs. Beside a single shard they need both CPUs.

@@ -68,6 +68,9 @@ type Answer = Result<Json<Value>, Failure>;
 /// The settings in effect. SIGHUP changes them.
 pub type Effective = Arc<Mutex<Vec<EffectiveSetting>>>;
 
+/// The history's bounds in effect. SIGHUP changes them.
+pub type HistoryBounds = Arc<Mutex<ringkeeper_history::Bounds>>;
+
 struct Console {
     effective: Effective,
     control: Control,
@@ -125,7 +128,6 @@ impl ConsoleState {
 
 /// The console's paths. Starts its sampler, so it must be called inside the control thread's runtime.
 pub fn router(control: &Control, effective: Effective) -> Router {
-    control.forgetting.effective.get_or_init(|| effective.clone());
     let console = Arc::new(Console { effective, control: control.clone(), state: ConsoleState::default() });
     if control.config.console.mode == ConsoleMode::Off {
         // For `ringkeeper history`. They answer only the super user then.

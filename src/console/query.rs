@@ -10,7 +10,7 @@ use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use ringkeeper_config::{ConsoleMode, history_bounds};
+use ringkeeper_config::ConsoleMode;
 use ringkeeper_history::answers::{Known, STALE};
 use ringkeeper_history::records::{self, Record};
 use ringkeeper_history::{Asker, Error, Present, Source, committed};
@@ -22,8 +22,8 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
+use super::forbidden;
 use super::user::User;
-use super::{forbidden, locked};
 use crate::control::Failure;
 
 static TURNS: Semaphore = Semaphore::const_new(2);
@@ -143,7 +143,7 @@ impl Turn {
         work: impl FnOnce(Result<Source<'_>, Error>, Option<&dyn Asker>, Option<String>) + Send + 'static,
     ) -> Result<(), Failure> {
         let (user, control, page_bytes) = (&self.user, &self.user.console.control, self.page_bytes);
-        let (standing, bounds) = (standing(user).await?, history_bounds(&locked(&user.console.effective)));
+        let (standing, bounds) = (standing(user).await?, user.console.control.history_bounds());
         let newest_writers = control.machines.replica(|replica, _, _| replica.newest_writer_notes()).await?;
         let mut files = control.config.history_files();
         files.may_write = !standing.is_short;

@@ -65,7 +65,7 @@ fn seconds(node: &Node, key: &str) -> Result<f64, String> {
 }
 
 fn must_be_off(node: &Node, key: &str) -> Result<(), String> {
-    match node.parse(key, "truth value (true or false)")? {
+    match node.parse(key, "boolean (true or false)")? {
         false => Ok(()),
         true => Err(node.error(&format!("`{key}: true` is not spoken by this generator"))),
     }

@@ -55,7 +55,7 @@ impl<'a> Environment<'a> {
             None => Ok(None),
             Some("yes" | "true" | "1") => Ok(Some(true)),
             Some("no" | "false" | "0") => Ok(Some(false)),
-            Some(other) => Err(wrong(format!("{name}={other} is not a truth value"), "write yes or no")),
+            Some(other) => Err(wrong(format!("{name}={other} is not a boolean"), "write yes or no")),
         }
     }
 

@@ -58,7 +58,7 @@ fn passwords_stay_out_of_the_file() {
 #[test]
 fn what_would_leave_a_server_open_is_refused() {
     for (text, part) in [
-        ("ZOO_TLS_QUORUM_ENABLE=on", "not a truth value"),
+        ("ZOO_TLS_QUORUM_ENABLE=on", "not a boolean"),
         ("ALLOW_ANONYMOUS_LOGIN=no", "there are no users"),
         ("ZOO_ENABLE_AUTH=yes", "ZOO_SERVER_USERS is not set"),
         ("ZOO_ENABLE_AUTH=yes|ZOO_SERVER_USERS=a,b|ZOO_SERVER_PASSWORDS=x", "differ in length"),

@@ -100,7 +100,7 @@ pub(super) async fn snapshot(request: &Parts, is_for_disk: bool, control: &Contr
         machines: control.machines.clone(),
         state,
         bytes,
-        pace: Pace::new(control.config.backup_bytes_per_second()),
+        pace: Pace::new(control.config.server.backup_bytes_per_second),
         permit,
     })
 }

@@ -9,13 +9,12 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::http::request::Parts;
-use ringkeeper_config::history_bounds;
 use ringkeeper_history::{Bounds, writes_any};
 use ringkeeper_wire::base::{Id, WallMs, Zxid};
 use ringkeeper_wire::codec::{Reader, txn};
 
 use super::{Caller, Control};
-use crate::{Effective, locked};
+use crate::{HistoryBounds, locked};
 
 const FOLLOWERS_MAX: usize = 64;
 /// Long enough to download and load a snapshot.
@@ -26,7 +25,7 @@ type Follower = (IpAddr, Vec<Id>, Zxid);
 
 #[derive(Default)]
 pub(crate) struct Forgetting {
-    pub effective: OnceLock<Effective>,
+    bounds: OnceLock<HistoryBounds>,
     followers: Mutex<VecDeque<(Follower, Instant)>>,
 }
 
@@ -49,8 +48,13 @@ impl Control {
         at.and_then(|at| followers.remove(at)).is_some()
     }
 
-    pub(super) fn history_bounds(&self) -> Bounds {
-        self.forgetting.effective.get().map_or_else(|| self.config.history_bounds(), |it| history_bounds(&locked(it)))
+    /// Without this call, the bounds stay as they were at the start.
+    pub fn follow_history_bounds(&self, bounds: HistoryBounds) {
+        self.forgetting.bounds.get_or_init(|| bounds);
+    }
+
+    pub(crate) fn history_bounds(&self) -> Bounds {
+        self.forgetting.bounds.get().map_or_else(|| self.config.server.history.clone(), |it| locked(it).clone())
     }
 }
 

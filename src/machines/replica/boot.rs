@@ -13,7 +13,7 @@ use super::recovery::{
     BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, ProgressNote, Rebuilt, State, check_epochs,
     doubtful_epochs, may_be_purged_through, rebuild, tree_rules, verify_epochs, verify_journal,
 };
-use super::{AllSettings, Effects, Replica, Settings};
+use super::{Effects, Replica, ReplicaSettings, Settings};
 
 /// A replica that has read its data, and the facts that its driver needs to go on.
 pub struct Booted {
@@ -31,7 +31,7 @@ pub struct Booted {
 }
 
 /// As [`boot`], which leaves the settings beyond [`Settings`] at their defaults.
-pub fn boot_with(media: &dyn BootMedia, settings: &AllSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
+pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
     let mut booted = boot(media, settings.base.clone(), seed, now)?;
     booted.replica.take_live_settings(settings);
     booted.replica.core.storage.can_rewind = true;

@@ -1,13 +1,32 @@
 //! Names of earlier releases that lead to today's items, so that their programs compile.
 
-use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
+use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId, Succession};
 use ringkeeper_wire::base::{Now, Zxid};
 
-use super::{Effects, Replica, TreeLimit};
+use super::room::RoomOrder;
+use super::{BootMedia, Effects, Reload, Replica, Settings, TreeLimit};
 
 impl Replica {
     /// Has no effect: sabotages are in the simulated driver.
     pub fn sabotage(&mut self, _: (bool, bool)) {}
+
+    pub fn retune(&mut self, settings: Settings, now: Now) {
+        self.core.retune(settings, now);
+    }
+
+    pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
+        self.on_reloaded(self.reload_order(what).read(media), now, out);
+    }
+
+    /// An order that is not in [`Effects::room`] yet.
+    pub fn take_room_order(&mut self) -> Option<RoomOrder> {
+        self.core.storage.snapshots.space.take_order()
+    }
+
+    /// Always `None`: see [`Effects::succession`].
+    pub fn take_succession(&mut self) -> Option<Succession> {
+        None
+    }
 
     pub fn limit_tree(&mut self, limit: TreeLimit) {
         self.set_tree_limit(limit);

@@ -58,8 +58,8 @@ use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use ringkeeper_zab::card::Key;
-use room::{Room, RoomNews, RoomOrder};
-pub use settings::{AllSettings, ApacheLimits, ReaperSettings, Settings, SnapshotSettings};
+use room::{Room, RoomNews};
+pub use settings::{ApacheLimits, ReaperSettings, ReplicaSettings, Settings, SnapshotSettings};
 
 /// The error when a standalone server is asked for something that only members do.
 const STANDALONE: &str = "a lone server has no peers";
@@ -105,17 +105,12 @@ impl Replica {
     }
 
     /// Takes those settings that can change while the server runs.
-    pub fn retune(&mut self, settings: Settings, now: Now) {
-        self.core.retune(settings, now);
-    }
-
-    /// As [`Replica::retune`], with the settings that [`Settings`] lacks.
-    pub fn retune_all(&mut self, settings: AllSettings, now: Now) {
+    pub fn apply_settings(&mut self, settings: ReplicaSettings, now: Now) {
         self.take_live_settings(&settings);
-        self.retune(settings.base, now);
+        self.core.retune(settings.base, now);
     }
 
-    fn take_live_settings(&mut self, settings: &AllSettings) {
+    fn take_live_settings(&mut self, settings: &ReplicaSettings) {
         self.set_tree_limit(settings.tree_limit);
         self.core.storage.snapshots.space.keeps_files = !settings.purges_when_full;
         self.core.storage.snapshots.waits_for_bytes = settings.snapshots_by_bytes;
@@ -134,6 +129,12 @@ impl Replica {
         match &mut self.member {
             None => self.core.on_turn_end(now, out),
             Some(member) => member.on_turn_end(&mut Turn { core: &mut self.core, now, out }),
+        }
+        if let Some(order) = self.take_rewind() {
+            out.rewind = Some(order);
+        }
+        if let Some(order) = self.core.storage.snapshots.space.take_order() {
+            out.room = Some(order);
         }
     }
 
@@ -162,11 +163,6 @@ impl Replica {
     pub fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         self.core.disk().begin_with_room(room, now, boot);
         self.core.disk().write_next(now, boot);
-    }
-
-    /// The next order about free space, to be carried out behind the disk effects so far.
-    pub fn take_room_order(&mut self) -> Option<RoomOrder> {
-        self.core.storage.snapshots.space.take_order()
     }
 
     pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
@@ -233,7 +229,7 @@ impl Replica {
     /// News of the connections to other members.
     ///
     /// # Panics
-    /// On a standalone server, which has none; so do [`Replica::on_stretch`] and [`Replica::on_reload`].
+    /// On a standalone server, which has none; so do [`Replica::on_stretch`] and [`Replica::on_reloaded`].
     pub fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut Effects) {
         self.member.as_mut().expect(STANDALONE).on_peer(news, &mut Turn { core: &mut self.core, now, out });
     }
@@ -248,13 +244,8 @@ impl Replica {
         self.member.as_mut().expect(STANDALONE).on_stretch(news, &mut Turn { core: &mut self.core, now, out });
     }
 
-    /// Does the reload that [`Effects::reload`] asked for. `media` is the disk as it is now.
-    pub fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut Effects) {
-        self.on_reloaded(self.reload_order(what).read(media), now, out);
-    }
-
-    /// The first half of [`Replica::on_reload`], for a driver that reads on another thread. Any news may come before
-    /// the second half.
+    /// What to read for [`Effects::reload`]. The driver may read on another thread, and deliver any news before it
+    /// calls [`Replica::on_reloaded`].
     pub fn reload_order(&self, what: Reload) -> ReloadOrder {
         self.core.storage.reload_order(&self.core.settings, what)
     }

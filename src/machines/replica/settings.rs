@@ -10,7 +10,7 @@ use super::{EnsembleSettings, TreeLimit};
 ///
 /// New settings go here: [`Settings`] is released, and cannot grow.
 #[derive(Clone, Debug)]
-pub struct AllSettings {
+pub struct ReplicaSettings {
     pub base: Settings,
     /// The transactions kept for learners get a quarter of it.
     pub tree_limit: TreeLimit,

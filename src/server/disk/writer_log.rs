@@ -11,8 +11,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringkeeper_config::history_bounds;
-use ringkeeper_console::Effective;
+use ringkeeper_console::HistoryBounds;
 use ringkeeper_state::writers::{FILE_PREFIX, HEADER, Record, Unsaved};
 use ringkeeper_sys::clock;
 use ringkeeper_sys::durable::private;
@@ -52,8 +51,8 @@ struct Bounds {
 
 impl Bounds {
     /// `None`: history is off.
-    fn of(effective: &Effective) -> Option<Bounds> {
-        let history = history_bounds(&effective.lock().expect("no holder panics"));
+    fn of(history: &HistoryBounds) -> Option<Bounds> {
+        let history = history.lock().expect("no holder panics");
         let bytes = (history.bytes / HISTORY_PART).min(BYTES_MAX);
         history.is_on().then(|| Bounds { age: Duration::from_millis(history.age_ms), bytes })
     }
@@ -79,9 +78,9 @@ struct Queue {
 
 /// Lets the replica make notes, and starts their thread. The replica does so even while history is off here: other
 /// members may want them, and SIGHUP may switch it on.
-pub fn start(replica: &mut impl ReplicaMachine, dirs: &DataDirs, effective: Effective) -> io::Result<Arc<WriterLog>> {
+pub fn start(replica: &mut impl ReplicaMachine, dirs: &DataDirs, history: HistoryBounds) -> io::Result<Arc<WriterLog>> {
     replica.note_writers(clock::now());
-    WriterLog::start(dirs.snapshot_folder().join("history"), replica.last_logged(), move || Bounds::of(&effective))
+    WriterLog::start(dirs.snapshot_folder().join("history"), replica.last_logged(), move || Bounds::of(&history))
 }
 
 impl WriterLog {

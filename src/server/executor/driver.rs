@@ -473,16 +473,16 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             peers.carry_out(&mut self.replica_out.peer, &self.engine.poller, now);
             peers.flush();
         }
-        if let Some(succession) = replica.machine.take_succession() {
+        if let Some(succession) = self.replica_out.succession.take() {
             replica.disk.keep_past(succession);
         }
         for effect in self.replica_out.disk.drain(..) {
             replica.disk.submit(effect);
         }
-        if let Some(order) = replica.machine.take_rewind() {
+        if let Some(order) = self.replica_out.rewind.take() {
             replica.disk.note_writer.rewind(order);
         }
-        if let Some(order) = replica.machine.take_room_order() {
+        if let Some(order) = self.replica_out.room.take() {
             replica.disk.measure(order);
         }
         for effect in self.replica_out.stretches.drain(..) {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use ringkeeper_auth::sasl::TicketNews;
 use ringkeeper_console::control::{CallSender, MachineCall};
-use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
+use ringkeeper_machines::replica::room::RoomNews;
 use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
-use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId, Succession};
+use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_state::writers::Unsaved;
@@ -116,15 +116,6 @@ pub trait ReplicaMachine: Send + 'static {
             RoomNews::NoneForSnapshot(zxid) => self.on_disk(DiskNews::SnapshotFailed(zxid, what), now, out),
             _ => self.on_disk(DiskNews::Failed(what), now, out),
         }
-    }
-    fn take_room_order(&mut self) -> Option<RoomOrder> {
-        None
-    }
-    fn take_succession(&mut self) -> Option<Succession> {
-        None
-    }
-    fn take_rewind(&mut self) -> Option<replica::RewindOrder> {
-        None
     }
     fn on_rewound(&mut self, _outcome: replica::Rewound, _now: Now, _out: &mut replica::Effects) {}
     fn note_writers(&mut self, _now: Now) {}
@@ -237,15 +228,6 @@ impl ReplicaMachine for replica::Replica {
     }
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         self.on_room(news, now, out);
-    }
-    fn take_room_order(&mut self) -> Option<RoomOrder> {
-        self.take_room_order()
-    }
-    fn take_succession(&mut self) -> Option<Succession> {
-        self.take_succession()
-    }
-    fn take_rewind(&mut self) -> Option<replica::RewindOrder> {
-        self.take_rewind()
     }
     fn on_rewound(&mut self, outcome: replica::Rewound, now: Now, out: &mut replica::Effects) {
         self.on_rewound(outcome, now, out);

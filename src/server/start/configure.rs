@@ -88,13 +88,13 @@ fn boot_and_serve(
     let mut host = Host::new(config, &dirs, gauges([clients_keys.clone(), members_keys.clone()], audit_log.cloned()));
     host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
-    let board = setup.host.clone();
+    let (board, bounds) = (setup.host.clone(), reloader.history.clone());
     let extras = Extras {
         stopper: None,
         handshake_rules: HandshakeRules::new(config),
-        stop_delay_ms: config.stop_delay_ms(),
+        stop_delay_ms: config.server.stop_delay_ms,
         packs_journal: config.journal.pack_journal,
-        history_settings: Some(effective.clone()),
+        history_settings: Some(bounds.clone()),
         journal_cpus: background.as_ref().map(Background::journal_cpus),
         host: Some(host),
         trimmer: super::heap::Trimmer::new(),
@@ -106,7 +106,7 @@ fn boot_and_serve(
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
-            http::start(config, auth_rules(&config.auth), &machines, &effective)?;
+            http::start(config, auth_rules(&config.auth), &machines, &effective, &bounds)?;
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
                 && let Err(error) = first.certificates.start_trials(keyring, machines.clone())
             {
@@ -121,7 +121,7 @@ fn boot_and_serve(
             }
             let read = || boot(dirs, found, config, kerberos.as_deref(), shard_count, now);
             let mut booted = Background::with_executors_cpus(background.as_ref(), read).map_err(ServeError::Boot)?;
-            if let Err(error) = history::start(config, &machines, &effective, &board) {
+            if let Err(error) = history::start(config, &machines, &bounds, &board) {
                 tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
                 booted.replica.spare_history(false);
             }
@@ -317,8 +317,8 @@ fn boot(
                 ..shard_settings(config, kerberos, shard, shard_count)
             };
             let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
-            shard.linearize_reads(config.has_linearizable_reads());
-            shard.withhold_flags(config.withheld_keeper_flags());
+            shard.linearize_reads(config.server.has_linearizable_reads);
+            shard.withhold_flags(config.server.withheld_keeper_flags);
             shard
         })
         .collect();
@@ -408,24 +408,24 @@ fn auth_rules(auth: &AuthConfig) -> AuthRules {
 /// On a shorter round trip, the additional packet costs about as much as it saves.
 const EARLY_COMMIT_FROM_US: u64 = 500;
 
-pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::AllSettings {
-    replica::AllSettings {
+pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::ReplicaSettings {
+    replica::ReplicaSettings {
         base: base_settings(config, shard_count),
         tree_limit: tree_limit(config),
         purges_when_full: config.journal.purge_when_full,
         snapshots_by_bytes: config.snapshots_by_bytes(),
-        spares_history: config.history_bounds().is_on(),
-        election_hold_ms: config.election_hold_ms(),
-        leader_timeout_ms: config.leader_timeout_ms(),
-        early_commit_from_us: config.commits_early().then_some(EARLY_COMMIT_FROM_US),
-        leader_priority: config.leader_priority(),
+        spares_history: config.server.history.is_on(),
+        election_hold_ms: config.server.election_hold_ms,
+        leader_timeout_ms: config.server.leader_timeout_ms,
+        early_commit_from_us: config.server.commits_early.then_some(EARLY_COMMIT_FROM_US),
+        leader_priority: config.server.leader_priority,
         backlog_bytes_max: ringkeeper_wire::base::limits::BACKLOG_BYTES_MAX,
         apache_limits: apache_limits(config),
     }
 }
 
-fn apache_limits(Config { client, .. }: &Config) -> Option<replica::ApacheLimits> {
-    let request_bytes = client.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
+fn apache_limits(Config { client, server, .. }: &Config) -> Option<replica::ApacheLimits> {
+    let request_bytes = server.apache_max_buffer_bytes.filter(|bytes| *bytes < client.jute_max_buffer_bytes)? as usize;
     // Unless the extra size is set, it follows each server's own limit.
     let extra_bytes = request_bytes.min(client.jute_max_buffer_extra_bytes as usize);
     Some(replica::ApacheLimits { request_bytes, record_bytes: request_bytes + extra_bytes })

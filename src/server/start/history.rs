@@ -4,9 +4,9 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use ringkeeper_config::Config;
 use ringkeeper_config::history_files::HistoryFiles;
-use ringkeeper_config::{Config, history_bounds};
-use ringkeeper_console::Effective;
+use ringkeeper_console::HistoryBounds;
 use ringkeeper_console::control::Machines;
 use ringkeeper_history::{Bounds, Files, Folder, Source, committed, earlier, upkeep};
 use ringkeeper_state::journal::{Reach, SegmentId, Standing};
@@ -34,7 +34,7 @@ const BACKUPS: &str = "backups";
 
 struct Keeper {
     machines: Machines,
-    effective: Effective,
+    bounds: HistoryBounds,
     files: HistoryFiles,
     is_member: bool,
     noted: Option<Reach>,
@@ -48,10 +48,10 @@ struct Keeper {
 }
 
 /// The thread lives as long as the process.
-pub fn start(config: &Config, machines: &Machines, effective: &Effective, board: &Board) -> io::Result<()> {
+pub fn start(config: &Config, machines: &Machines, bounds: &HistoryBounds, board: &Board) -> io::Result<()> {
     let mut keeper = Keeper {
         machines: machines.clone(),
-        effective: effective.clone(),
+        bounds: bounds.clone(),
         files: config.history_files(),
         is_member: config.ensemble.is_some(),
         noted: None,
@@ -89,7 +89,7 @@ impl Keeper {
             ([points.saved, points.followed], replica.standing())
         });
         let Ok((backups, Some(standing))) = asked.await else { return };
-        let bounds = history_bounds(&self.effective.lock().expect("no holder panics"));
+        let bounds = self.bounds.lock().expect("no holder panics").clone();
         let last = self.last.replace(standing);
         if let Some(retained) = standing.purge_retains
             && let Ok(spared) = Source::new(&self.files, standing.durable, &bounds, clock::now().wall).spared(retained)

@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
-use ringkeeper_console::Effective;
 use ringkeeper_console::control::{self, HttpListener, Keys, Machines, Purpose};
+use ringkeeper_console::{Effective, HistoryBounds};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
 
@@ -25,7 +25,13 @@ pub fn descriptors(config: &Config) -> usize {
 }
 
 /// Starts the control thread, if it has a port. Call it after the signals are taken.
-pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &Effective) -> Result<(), ServeError> {
+pub fn start(
+    config: &Config,
+    auth: AuthRules,
+    machines: &Machines,
+    effective: &Effective,
+    bounds: &HistoryBounds,
+) -> Result<(), ServeError> {
     let mut listeners = Vec::new();
     for (port, purpose) in ports(config) {
         let Some(bound) = bind(port, purpose)? else { continue };
@@ -41,6 +47,7 @@ pub fn start(config: &Config, auth: AuthRules, machines: &Machines, effective: &
         return Ok(());
     }
     control::start(listeners, machines.clone(), config, auth, |control| {
+        control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })
     .map_err(|error| ServeError::Start(format!("no control thread: {error}")))

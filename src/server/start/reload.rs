@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request};
-use ringkeeper_console::Effective;
 use ringkeeper_console::control::{Machines, Unanswered};
+use ringkeeper_console::{Effective, HistoryBounds};
 
 use super::configure::{replica_settings, shard_settings};
 use super::host::Board;
@@ -29,6 +29,7 @@ pub struct Reloader {
     pub machines: Machines,
     pub admission: Arc<ConnectionLimits>,
     pub effective: Effective,
+    pub history: HistoryBounds,
     pub board: Arc<Board>,
 }
 
@@ -43,6 +44,7 @@ impl Reloader {
             machines: Machines::default(),
             admission: Arc::new(ConnectionLimits::new(config)),
             effective: Arc::new(config.effective.clone().into()),
+            history: Arc::new(config.server.history.clone().into()),
             board: Arc::default(),
         })
     }
@@ -93,9 +95,10 @@ impl Reloader {
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
-        self.machines.replica(move |replica, now, _| replica.retune_all(settings, now)).await?;
+        self.machines.replica(move |replica, now, _| replica.apply_settings(settings, now)).await?;
         self.admission.retune(config);
         self.board.retune(config);
+        self.history.lock().expect("no holder panics").clone_from(&config.server.history);
         self.effective.lock().expect("no holder panics").clone_from(&config.effective);
         Ok(())
     }

@@ -233,7 +233,7 @@ pub(super) struct Extras {
     pub handshake_rules: HandshakeRules,
     pub stop_delay_ms: i64,
     pub packs_journal: bool,
-    pub history_settings: Option<ringkeeper_console::Effective>,
+    pub history_settings: Option<ringkeeper_console::HistoryBounds>,
     pub journal_cpus: Option<CpuSet>,
     /// Its facts are kept fresh on [`Setup::host`].
     pub host: Option<Host>,

@@ -1,6 +1,6 @@
 //! Starts and stops members.
 
-use ringkeeper_machines::replica::{AllSettings, EmptyDisk, TreeLimit};
+use ringkeeper_machines::replica::{EmptyDisk, ReplicaSettings, TreeLimit};
 use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Zxid, limits};
@@ -85,7 +85,7 @@ impl<M: Machine> Cluster<M> {
             } else {
                 EmptyDisk::IsNew
             },
-            settings: AllSettings {
+            settings: ReplicaSettings {
                 apache_limits: None,
                 base: settings,
                 tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {

@@ -148,15 +148,21 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), Failure> {
-        self.keep_past(member, &out.disk);
+        if let Some(succession) = out.succession {
+            self.keep_past(member, succession, &out.disk);
+        }
         for effect in out.disk {
             self.disk_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
             if !self.members[member].count_effect() {
                 return Ok(());
             }
         }
-        self.take_room_order(member);
-        self.take_rewind(member);
+        if out.room.is_some() {
+            self.schedule_measurement(member);
+        }
+        if let Some(order) = out.rewind {
+            self.begin_rewind(member, order);
+        }
         for effect in out.peer {
             self.peer_effect(member, effect).map_err(|why| why.context(format!("member {member}")))?;
             if !self.members[member].count_effect() {

@@ -64,11 +64,9 @@ impl<M: Machine> Cluster<M> {
         booted.machine.begin_with_room(self.measured_room(member), now, &mut booted.effects);
     }
 
-    pub(super) fn take_room_order(&mut self, member: usize) {
-        if self.members[member].server.as_mut().is_some_and(|server| server.machine.wants_room_measured()) {
-            let wait = self.plan.disk_delay_us + self.stall_left(member);
-            self.schedule_for_member(member, wait, MemberEvent::Measures);
-        }
+    pub(super) fn schedule_measurement(&mut self, member: usize) {
+        let wait = self.plan.disk_delay_us + self.stall_left(member);
+        self.schedule_for_member(member, wait, MemberEvent::Measures);
     }
 
     pub(super) fn measure_room(&mut self, member: usize) -> Result<(), Failure> {

@@ -24,7 +24,7 @@ use crate::failure::Failure;
 pub struct Start<'a> {
     /// How the member votes if its disk is empty.
     pub empty_disk: EmptyDisk,
-    pub settings: replica::AllSettings,
+    pub settings: replica::ReplicaSettings,
     pub seed: u64,
     pub disk: &'a Disk,
     pub epochs: &'a EpochFiles,
@@ -91,9 +91,6 @@ pub trait Machine: Sized {
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut Effects);
     /// `purges`: whether files go when the disk is short of room.
     fn begin_with_room(&mut self, _: Room, _: Now, _: &mut Effects) {}
-    fn wants_room_measured(&mut self) -> bool {
-        false
-    }
     fn on_room(&mut self, _: RoomNews, _: Now, _: &mut Effects) {}
     fn reload_order(&self, _: Reload) -> Option<ReloadOrder> {
         None
@@ -253,10 +250,6 @@ impl Machine for Replica {
 
     fn begin_with_room(&mut self, room: Room, now: Now, boot: &mut Effects) {
         Replica::begin_with_room(self, room, now, boot);
-    }
-
-    fn wants_room_measured(&mut self) -> bool {
-        self.take_room_order().is_some()
     }
 
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {

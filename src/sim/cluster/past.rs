@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use ringkeeper_history::{Bounds, Error, Files, Folder, Source, Stored, committed, earlier};
-use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId};
+use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
 use ringkeeper_state::snapshot;
 use ringkeeper_wire::base::{WallMs, Zxid};
 use ringkeeper_wire::marks::mark;
@@ -160,12 +160,9 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// What a driver does before the disk effects of a new lineage.
-    pub(super) fn keep_past(&mut self, member: usize, effects: &[DiskEffect]) {
+    pub(super) fn keep_past(&mut self, member: usize, succession: Succession, effects: &[DiskEffect]) {
         let has_room = self.has_ample_room(member);
         let (this, past) = (&mut self.members[member], &mut self.past);
-        let Some(succession) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_succession()) else {
-            return;
-        };
         let files = MemberFiles { disk: &this.disk, history: past.folders.entry(member).or_default() };
         if this.flip.is_some()
             || !this.corruptions.is_empty()

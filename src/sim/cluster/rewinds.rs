@@ -16,11 +16,10 @@ pub struct RewindUnderWay {
 }
 
 impl<M: Machine> Cluster<M> {
-    pub(super) fn take_rewind(&mut self, member: usize) {
+    pub(super) fn begin_rewind(&mut self, member: usize, order: RewindOrder) {
         let (latency, keeps) =
             (self.plan.disk_delay_us + self.stall_left(member), self.is_sabotaged(Sabotage::KeepsTruncated));
         let this = &mut self.members[member];
-        let Some(order) = this.server.as_mut().and_then(|it| it.machine.replica()?.take_rewind()) else { return };
         let plan = if keeps {
             Err("sabotage".into())
         } else {

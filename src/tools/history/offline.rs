@@ -46,7 +46,7 @@ fn ask<T>(
         true => (data.to_owned(), data.to_owned(), Bounds::NONE),
         false => {
             let config = Config::inspect(&Request::file(data)).map_err(|error| error.to_string())?;
-            let bounds = config.history_bounds();
+            let bounds = config.server.history.clone();
             (config.journal.data_dir, config.journal.data_log_dir, bounds)
         }
     };

@@ -137,7 +137,7 @@ impl Storage {
 
 impl Replica {
     #[inline]
-    pub fn take_rewind(&mut self) -> Option<RewindOrder> {
+    pub(in crate::replica) fn take_rewind(&mut self) -> Option<RewindOrder> {
         let Rewinding { to, .. } = self.core.storage.rewinding.filter(|it| !it.is_ordered)?;
         let (note, storage) = (self.note().or(self.core.storage.journal_note())?, &mut self.core.storage);
         let (_, last) = storage.journal.last_batch()?;

@@ -231,7 +231,7 @@ impl DiskHandler<'_> {
             // The new snapshot would take its name.
             out.disk.extend(unreadable.snapshots.extract_if(.., |old| *old == by).map(DiskEffect::SetAsideSnapshot));
         }
-        self.storage.succession = Some(Succession { floor: self.storage.journal.restart(by), earlier: None });
+        out.succession = Some(Succession { floor: self.storage.journal.restart(by), earlier: None });
         let snapshots = self.storage.snapshots.forget_kept();
         self.storage.lineage = LineageState::Writing(Replaced { by, epoch, snapshots, segments: Vec::new() });
         self.start_snapshot(epoch, now, out);
@@ -247,7 +247,7 @@ impl DiskHandler<'_> {
         }
         self.publish(epoch, now, out);
         if !self.storage.is_damaged() && self.storage.snapshots.space.is_ample() && mark("the committed past is kept") {
-            self.storage.succession = Some(Succession { floor: self.storage.journal.floor(), earlier: Some(earlier) });
+            out.succession = Some(Succession { floor: self.storage.journal.floor(), earlier: Some(earlier) });
             self.storage.snapshots.space.may_have_earlier = true;
         }
     }

@@ -1,6 +1,6 @@
 //! The journal and the snapshots of a replica. `snapshots.rs`, `space.rs` and `lineage.rs` have the rest of their methods.
 
-use ringkeeper_state::journal::{BatchId, Durable, Journal, Succession};
+use ringkeeper_state::journal::{BatchId, Durable, Journal};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Now;
@@ -20,8 +20,6 @@ pub struct Storage {
     pub lineage: LineageState,
     /// How often the lineage in memory was replaced. A change invalidates snapshot tickets.
     pub replacements: u64,
-    /// For the driver to take, before the disk effects of a new lineage.
-    pub succession: Option<Succession>,
     /// The driver knows [`RewindOrder`](super::cut::RewindOrder).
     pub can_rewind: bool,
     pub(super) rewinding: Option<Rewinding>,
@@ -61,7 +59,6 @@ impl Storage {
             snapshots,
             lineage: LineageState::Same,
             replacements: 0,
-            succession: None,
             can_rewind: false,
             rewinding: None,
             unreadable,

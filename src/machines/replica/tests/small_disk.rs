@@ -37,7 +37,7 @@ impl SmallDisk {
         self.room().volumes[0].free < bytes
     }
 
-    fn take_work(&mut self, replica: &mut Replica, out: &mut Effects) {
+    fn take_work(&mut self, out: &mut Effects) {
         for effect in out.disk.drain(..) {
             let lane = match effect {
                 DiskEffect::WriteBatch(_) => 0,
@@ -46,7 +46,7 @@ impl SmallDisk {
             };
             self.lanes[lane].push_back(Work::Effect(effect));
         }
-        self.lanes[1].extend(replica.take_room_order().map(|_| Work::Measure));
+        self.lanes[1].extend(out.room.take().map(|_| Work::Measure));
     }
 
     fn carry_out(&mut self, work: Work) -> Result<Option<DiskNews>, RoomNews> {
@@ -103,7 +103,7 @@ impl Run {
         }
         replica.on_tick(now, out);
         replica.on_turn_end(now, out);
-        self.disk.take_work(replica, out);
+        self.disk.take_work(out);
         out.mail.clear();
     }
 

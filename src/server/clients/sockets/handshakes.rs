@@ -40,8 +40,8 @@ pub struct HandshakeRules {
 impl HandshakeRules {
     pub fn new(config: &Config) -> HandshakeRules {
         HandshakeRules {
-            limit: config.handshake_limit(),
-            drops_early: config.drops_handshakes_early(),
+            limit: config.server.handshake_limit,
+            drops_early: config.server.drops_handshakes_early,
             permits: Arc::default(),
         }
     }

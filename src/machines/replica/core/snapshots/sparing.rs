@@ -2,7 +2,7 @@
 //!
 //! Only the driver knows their sizes and times, so a purge asks it. Sparing can only keep more than recovery needs.
 
-use ringkeeper_state::journal::{Spared, Standing, Succession};
+use ringkeeper_state::journal::{Spared, Standing};
 use ringkeeper_wire::base::{Instant, Zxid};
 
 use super::Snapshots;
@@ -61,11 +61,6 @@ impl Replica {
     pub fn on_spared(&mut self, spared: Spared) {
         let sparing = &mut self.core.storage.snapshots.sparing;
         sparing.answer = sparing.asked.take().map(|_| spared);
-    }
-
-    /// To be carried out before the disk effects so far.
-    pub fn take_succession(&mut self) -> Option<Succession> {
-        self.core.storage.succession.take()
     }
 
     /// `None` while the disk has no lineage that counts: it is damaged, or being replaced.

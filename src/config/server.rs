@@ -1,0 +1,52 @@
+//! The settings that the library does not export. A new setting goes here, so that the released structs need not grow.
+
+use std::num::NonZeroU64;
+
+use ringkeeper_history::Bounds;
+use ringkeeper_state::words::KeeperFlags;
+use ringkeeper_wire::base::limits;
+
+use super::CpuSet;
+
+/// `keys.rs` describes the key behind each field.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct ServerConfig {
+    /// The `jute.maxbuffer` that Apache has with these files, if zoo.cfg sets another one.
+    pub apache_max_buffer_bytes: Option<u32>,
+    pub handshake_limit: Option<usize>,
+    pub drops_handshakes_early: bool,
+    pub has_linearizable_reads: bool,
+    pub withheld_keeper_flags: KeeperFlags,
+    pub stop_delay_ms: i64,
+    pub election_hold_ms: u64,
+    pub leader_timeout_ms: u64,
+    pub leader_priority: u8,
+    pub commits_early: bool,
+    pub history: Bounds,
+    /// `None`: no limit.
+    pub backup_bytes_per_second: Option<NonZeroU64>,
+    pub journal_cpus: Option<CpuSet>,
+    pub background_cpus: Option<CpuSet>,
+}
+
+impl Default for ServerConfig {
+    fn default() -> ServerConfig {
+        ServerConfig {
+            apache_max_buffer_bytes: None,
+            handshake_limit: None,
+            drops_handshakes_early: false,
+            has_linearizable_reads: false,
+            withheld_keeper_flags: KeeperFlags::default(),
+            stop_delay_ms: 0,
+            election_hold_ms: limits::ELECTION_HOLD_MS,
+            leader_timeout_ms: limits::LEADER_TIMEOUT_MS,
+            leader_priority: 0,
+            commits_early: false,
+            history: Bounds { age_ms: 24 * 3_600_000, bytes: 1024 << 20, forgotten: Vec::new() },
+            backup_bytes_per_second: NonZeroU64::new(50 << 20),
+            journal_cpus: None,
+            background_cpus: None,
+        }
+    }
+}
