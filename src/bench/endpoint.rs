@@ -37,8 +37,25 @@ pub fn resolve(args: &Run) -> Result<Vec<Endpoint>, String> {
     args.server().split(',').map(one).collect()
 }
 
-/// The setting that limits the connections from one address.
-pub const CONNECTION_LIMIT: &str = "maxClientCnxns";
+/// Why a session was not opened.
+#[derive(Debug)]
+pub struct OpenError {
+    pub why: String,
+    /// The server takes no more connections.
+    pub is_at_limit: bool,
+}
+
+impl From<String> for OpenError {
+    fn from(why: String) -> OpenError {
+        OpenError { why, is_at_limit: false }
+    }
+}
+
+impl From<OpenError> for String {
+    fn from(error: OpenError) -> String {
+        error.why
+    }
+}
 
 /// This run has got a session.
 pub static HAS_SERVED: AtomicBool = AtomicBool::new(false);
@@ -46,10 +63,10 @@ pub static HAS_SERVED: AtomicBool = AtomicBool::new(false);
 impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` counts the connections
     /// of the run. `timeout` holds for connecting and for every later answer.
-    pub fn call(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, String> {
+    pub fn call(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, OpenError> {
         let socket = connect(self.address, number, timeout).map_err(|e| match e.kind() {
             std::io::ErrorKind::ConnectionReset => self.refusal(&e.to_string()),
-            _ => format!("cannot connect to {self}: {e}"),
+            _ => format!("cannot connect to {self}: {e}").into(),
         })?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
         socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
@@ -59,16 +76,18 @@ impl Endpoint {
         Ok(stream)
     }
 
-    /// The words for a handshake that has failed. A server that has given a session before, and now hangs up, is at a
+    /// The error for a handshake that has failed. A server that has given a session before, and now hangs up, is at a
     /// limit.
-    pub fn refusal(&self, error: &str) -> String {
+    pub fn refusal(&self, error: &str) -> OpenError {
         let has_hung_up = ["reset", "Broken pipe", "fill whole buffer"].iter().any(|words| error.contains(words));
-        match has_hung_up && HAS_SERVED.load(Ordering::Relaxed) {
+        let is_at_limit = has_hung_up && HAS_SERVED.load(Ordering::Relaxed);
+        let why = match is_at_limit {
             true => {
-                format!("{self} takes no more connections: raise its {CONNECTION_LIMIT}, or give fewer --connections")
+                format!("{self} takes no more connections: raise its maxClientCnxns, or give fewer --connections")
             }
             false => format!("handshake with {self}: {error}"),
-        }
+        };
+        OpenError { why, is_at_limit }
     }
 }
 

@@ -118,8 +118,8 @@ fn takes_all_connections(args: &Run) -> Result<bool, String> {
     // This one shows that the server serves, and stands for the session that prepares and cleans up.
     let first = session::Session::open(&servers, args.session_timeout_ms())?;
     let fits = match session::open_many(&servers, args.connections(), args.session_timeout_ms(), |_| {}) {
-        Err(why) if why.contains(endpoint::CONNECTION_LIMIT) => false,
-        opened => opened.and_then(session::close_all).map(|()| true)?,
+        Err(error) if error.is_at_limit => false,
+        opened => session::close_all(opened?).map(|()| true)?,
     };
     first.close()?;
     std::thread::sleep(CLOSING);

@@ -107,6 +107,7 @@ pub fn open_sessions(args: &Run, servers: &[Endpoint]) -> Result<Vec<Opened>, St
             args.progress(&format!("{count} of {} sessions open", args.connections()));
         }
     })
+    .map_err(String::from)
 }
 
 pub fn needs_pids(args: &Run) -> Result<&[u32], String> {

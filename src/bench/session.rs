@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ringkeeper_client::{Handshake, Stream};
 use ringkeeper_wire::base::PeerAddress;
 
-use super::endpoint::Endpoint;
+use super::endpoint::{Endpoint, OpenError};
 use super::wire;
 
 /// How long a single answer may take before the server is given up.
@@ -36,7 +36,7 @@ pub fn open_many(
     count: usize,
     timeout_ms: u32,
     mut progress: impl FnMut(usize),
-) -> Result<Vec<Opened>, String> {
+) -> Result<Vec<Opened>, OpenError> {
     let mut all: Vec<Opened> = Vec::with_capacity(count);
     let mut pinged = Instant::now();
     while all.len() < count {
@@ -52,12 +52,12 @@ pub fn open_many(
 
 /// Opens `count` sessions at once. `first` is the number of the first among all of the run. Gives way to other threads
 /// after each.
-pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, String> {
+pub fn open_batch(servers: &[Endpoint], first: usize, count: usize, timeout_ms: u32) -> Result<Vec<Opened>, OpenError> {
     let mut streams = Vec::with_capacity(count);
     for number in first..first + count {
         let server = &servers[number % servers.len()];
         let stream = send_handshake(server, number, timeout_ms, ANSWER_TIMEOUT)
-            .map_err(|e| format!("connection {}: {e}", number + 1))?;
+            .map_err(|e| OpenError { why: format!("connection {}: {}", number + 1, e.why), ..e })?;
         streams.push((server, stream));
         thread::yield_now();
     }
@@ -112,23 +112,23 @@ pub fn close_all(mut sessions: Vec<Opened>) -> Result<(), String> {
 fn open_one(server: &Endpoint, timeout_ms: u32, timeout: Duration) -> Result<Opened, String> {
     let mut stream = send_handshake(server, 0, timeout_ms, timeout)?;
     stream.finish_handshake(server.address, &server.host)?;
-    receive_handshake(server, stream)
+    Ok(receive_handshake(server, stream)?)
 }
 
 /// Connects and sends the handshake. `timeout` holds for connecting and for every later answer; `number` is the
 /// connection's among all of the run.
-fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Duration) -> Result<Stream, String> {
+fn send_handshake(server: &Endpoint, number: usize, timeout_ms: u32, timeout: Duration) -> Result<Stream, OpenError> {
     let mut request = Vec::new();
     wire::connect_request(&mut request, timeout_ms as i32);
     server.call(number, timeout, &request)
 }
 
 /// Takes the server's half of the handshake (ZK: ConnectResponse), and logs in.
-fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, String> {
+fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, OpenError> {
     let answer = read_frame(&mut stream).map_err(|e| server.refusal(&e))?;
     // A timeout of zero is how a server says no.
     if answer.len() < 16 || wire::int_at(&answer, 4) <= 0 {
-        return Err(format!("{server} refused a session"));
+        return Err(format!("{server} refused a session").into());
     }
     super::endpoint::HAS_SERVED.store(true, std::sync::atomic::Ordering::Relaxed);
     let timeout_ms = wire::int_at(&answer, 4) as u32;

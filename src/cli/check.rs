@@ -125,6 +125,7 @@ impl Findings {
             let damage = check_old_purge(&DataDirs::new(&journal.data_dir, &journal.data_log_dir), rules);
             self.warnings.extend(damage.map(|why| {
                 let mut text = format!("the data would count as damaged: {why} [RK2004]");
+                // The released `Damage` has its advice only as a string, which names the file by this constant.
                 if why.advice.contains(NOTE) {
                     let notes = [&journal.data_dir, &journal.data_log_dir]
                         .map(|dir| format!("{}/ringkeeper/{NOTE}", dir.display()));
@@ -202,7 +203,7 @@ pub fn run(args: &CheckArgs, request: &Request, topology: &Topology) -> u8 {
     found.directories(&config);
     config.refusals.sort_by_key(|error| Place::order(error.place.as_ref()));
     remarks.extend(found.warnings.iter().map(|warning| format!("Warning: {warning}")));
-    let has_warnings = remarks.iter().any(|remark| remark.starts_with("Warning"));
+    let has_warnings = !found.warnings.is_empty() || config.warnings.iter().any(|it| it.level == NoticeLevel::Warning);
     remarks.extend(found.errors.iter().map(|error| format!("error: {error}")));
     remarks.extend(config.refusals.iter().map(|refusal| format!("refused: {refusal}")));
     let (verdict, code) = match found.errors.is_empty() && config.refusals.is_empty() {

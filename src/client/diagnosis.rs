@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringkeeper_wire::base::PeerAddress;
 
-use super::dial::{self, CLOSES, NO_CLIENT_PORT};
+use super::dial::{self, CLOSES, NO_CLIENT_PORT, NO_SESSION};
 use super::roll::{Answer, at_once};
 use super::{Error, Options, ask};
 
@@ -38,11 +38,11 @@ impl Protocol {
 pub fn with_causes(error: Error, options: &Options) -> Error {
     let Error::Unreachable(why) = error else { return error };
     let symptom = |server: &PeerAddress| {
-        let symptoms = [format!("{server} gives no session: {CLOSES}"), format!("{server} {NO_CLIENT_PORT}")];
+        let symptoms = [format!("{server} {NO_SESSION}: {CLOSES}"), format!("{server} {NO_CLIENT_PORT}")];
         symptoms.into_iter().find(|symptom| why.contains(symptom))
     };
     let found: Vec<_> = at_once(&options.servers, |server| {
-        Some((symptom(server)?, format!("{server} gives no session: {}", cause(options, server)?)))
+        Some((symptom(server)?, format!("{server} {NO_SESSION}: {}", cause(options, server)?)))
     });
     Error::Unreachable(found.into_iter().flatten().fold(why, |all, (symptom, cause)| all.replace(&symptom, &cause)))
 }

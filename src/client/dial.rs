@@ -66,6 +66,8 @@ pub fn exchange(options: &Options, server: &PeerAddress, question: &str) -> Resu
     Ok(String::from_utf8_lossy(&answer).into_owned())
 }
 
+// `diagnosis` looks for these, because the released `Error` gives a cause only as a string.
+pub const NO_SESSION: &str = "gives no session";
 pub const NO_CLIENT_PORT: &str = "does not answer like a client port";
 pub const CLOSES: &str = "it closes the connection";
 
@@ -89,7 +91,7 @@ impl Handshake<'_> {
     pub fn request_session(&mut self, request: &[u8]) -> Result<ConnectResponse, Error> {
         let reply = self.exchange(request)?;
         if reply.starts_with(&KEEPER_REFUSES.to_be_bytes()) {
-            return Err(Error::Unreachable(format!("{} gives no session: it has no leader", self.server)));
+            return Err(Error::Unreachable(format!("{} {NO_SESSION}: it has no leader", self.server)));
         }
         Ok(ConnectResponse::decode(&reply)?)
     }
@@ -142,7 +144,7 @@ impl Handshake<'_> {
     }
 
     fn exchange(&mut self, request: &[u8]) -> Result<Vec<u8>, Error> {
-        let failed = |error| Error::Unreachable(format!("{} gives no session: {}", self.server, explain(&error)));
+        let failed = |error| Error::Unreachable(format!("{} {NO_SESSION}: {}", self.server, explain(&error)));
         let mut length = [0; 4];
         self.stream.write_all(request).and_then(|()| self.stream.read_exact(&mut length)).map_err(failed)?;
         let length = u32::from_be_bytes(length) as usize;

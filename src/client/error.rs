@@ -5,6 +5,8 @@ use std::fmt;
 use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::Malformed;
 
+use super::phrases::ACCESS_DENIED;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {
     /// The server has refused the request.
@@ -48,7 +50,7 @@ impl fmt::Display for Error {
                 f.write_str("the connection ended before the answer came; a change may have been made")
             }
             Error::Expired => f.write_str("the session has expired"),
-            Error::Login(why) => write!(f, "access denied: {why}"),
+            Error::Login(why) => write!(f, "{ACCESS_DENIED}: {why}"),
         }
     }
 }

@@ -13,6 +13,7 @@ use serde_json::Value;
 pub use transfer::{Head, Transfer};
 
 use super::diagnosis::Protocol;
+use super::phrases::{NEEDS_RINGKEEPER, WANTS_TLS};
 use super::{Error, Login, Options, dial, parse_address};
 
 pub const ADMIN_PORT: u16 = 8080;
@@ -98,7 +99,7 @@ fn exchange(
 ) -> Result<Value, Error> {
     let failed = |error: io::Error| match error.kind() {
         ErrorKind::InvalidData if options.tls.is_none() && Protocol::at(options, address) == Protocol::Tls => {
-            Error::Protocol(format!("{address} wants TLS: give --trust-store"))
+            Error::Protocol(format!("{address} {WANTS_TLS}: give --trust-store"))
         }
         ErrorKind::InvalidData => Error::Protocol(format!("{address} is not an admin port")),
         _ => Error::Unreachable(format!("{address} does not answer: {}", dial::explain(&error))),
@@ -111,7 +112,7 @@ fn exchange(
     let why = match body["error"].as_str().or(body["reason"].as_str()) {
         _ if (200..300).contains(&status) && !body.is_null() => return Ok(body),
         Some(why) => format!("{address}: {why}"),
-        None => format!("{address} does not serve {target} (status {status:03}); this needs a ringkeeper server"),
+        None => format!("{address} does not serve {target} (status {status:03}); {NEEDS_RINGKEEPER}"),
     };
     Err(if matches!(status, 401 | 403) { Error::Login(why) } else { Error::Protocol(why) })
 }

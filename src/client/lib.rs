@@ -26,6 +26,7 @@ mod extensions;
 mod handle;
 pub mod http;
 mod options;
+pub mod phrases;
 mod requests;
 pub mod roll;
 mod session;

@@ -11,6 +11,8 @@ use mio::{Interest, Registry, Token};
 use ringkeeper_auth::tls::Session;
 use ringkeeper_wire::base::WallMs;
 
+use super::phrases::TLS_FAILED;
+
 /// Bytes of records that one read of a socket asks for.
 const INCOMING_BYTES: usize = 64 << 10;
 
@@ -51,7 +53,7 @@ impl Stream {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         tls.finish_handshake(&self.socket, server, host).map_err(|error| match error.kind() {
             ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("{server} does not answer: timed out"),
-            _ => format!("TLS with {server}: {error}"),
+            _ => format!("{TLS_FAILED} {server}: {error}"),
         })
     }
 

@@ -143,6 +143,7 @@ fn finish(draft: &mut Draft, outside: &dyn Outside) -> Vec<ConfigError> {
     login::resolve_guard_hosts(draft);
     errors.extend(http::resolve(draft, outside).err());
     errors.extend(ports::check_conflicts(draft).err());
+    // The released `ConfigError` has no field for the keys that it is about.
     let follows = |error: &ConfigError| draft.failed.iter().any(|key| error.to_string().contains(key));
     errors.retain(|error| !follows(error));
     errors
@@ -257,7 +258,7 @@ fn warn_of_unsafe(draft: &mut Draft) {
         let place = place_of(draft, "forceSync");
         draft.warn(
             &place,
-            "forceSync=no: acknowledged writes can be lost in a power cut; remove it to have them synced first",
+            "forceSync=no: acknowledged writes can be lost in a power failure; remove it to have them synced first",
         );
     }
 }

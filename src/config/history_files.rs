@@ -50,7 +50,7 @@ impl HistoryFiles {
     }
 
     fn write(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        // In place: a file system may flush a file that is cut to nothing, or renamed over another.
+        // In place: a file system may flush a file that is truncated to zero, or renamed over another.
         let open = || private().truncate(false).open(path);
         let mut file = open().or_else(|_| DirBuilder::new().mode(0o700).create(&self.history).and_then(|()| open()))?;
         file.write_all(bytes)

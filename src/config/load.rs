@@ -55,7 +55,7 @@ impl Outside for Starting {
         for attempt in 0_u64.. {
             match look_up(host) {
                 Err(error) if is_temporary(&error) && attempt.is_multiple_of(10) => {
-                    tracing::warn!(code = "RK1011", host, "no name server answers; the start waits for one");
+                    tracing::warn!(code = "RK1011", host, "startup is waiting for DNS: no name server answers");
                 }
                 Err(error) if is_temporary(&error) => {}
                 found => return found.ok()?,

@@ -294,7 +294,7 @@ pub struct JournalConfig {
     pub pack_journal: bool,
     /// Apache's logs are taken over without a snapshot.
     pub trust_empty: bool,
-    /// Sync before an acknowledgement. Off loses acknowledged writes in a power cut.
+    /// Sync before an acknowledgement. Off loses acknowledged writes in a power failure.
     pub force_sync: bool,
     /// A sync slower than this is logged and counted (RT-31).
     pub fsync_warning_threshold_ms: u64,

@@ -38,7 +38,7 @@ impl FromRequestParts<Arc<Console>> for Editor {
 impl Editor {
     async fn submit(&self, op: OpCode, path: &str, record: impl FnOnce(&mut Writer<'_>)) -> Answer {
         write(&self.0, op, record).await?;
-        tracing::info!(?op, ?path, from = %self.0.address.ip(), "a visitor of the console has changed the tree");
+        tracing::info!(?op, ?path, from = %self.0.address.ip(), "a console user changed the tree");
         Ok(Json(json!({})))
     }
 }

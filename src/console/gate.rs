@@ -85,11 +85,11 @@ async fn check_host(console: &Console, request: &Parts) -> Result<(), Failure> {
 
 /// Other pages may link to the console, and nothing else. Programs send neither header.
 fn check_origin(request: &Parts) -> Result<(), Failure> {
-    let is_foreign = match text(request, "sec-fetch-site") {
+    let is_cross_site = match text(request, "sec-fetch-site") {
         Some(site) => !matches!(site, "same-origin" | "none"),
         None => text(request, "origin").is_some_and(|it| it.split("://").nth(1) != text(request, "host")),
     };
-    if is_foreign && request.uri.path() != "/" {
+    if is_cross_site && request.uri.path() != "/" {
         return Err(forbidden("the request comes from a page that is not this console"));
     }
     Ok(())

@@ -40,29 +40,50 @@ fn handshake() -> Vec<u8> {
     frame
 }
 
-/// Sends one request. If this is cut short, the session expires like that of any client that has vanished.
-pub(super) async fn write(user: &User, op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Result<(), Failure> {
+/// Why a write has failed.
+pub(super) struct WriteError {
+    pub failure: Failure,
+    /// The request was never sent, so it is certain that nothing was changed.
+    pub is_unsent: bool,
+}
+
+impl From<Failure> for WriteError {
+    fn from(failure: Failure) -> WriteError {
+        WriteError { failure, is_unsent: false }
+    }
+}
+
+impl From<WriteError> for Failure {
+    fn from(WriteError { failure, is_unsent }: WriteError) -> Failure {
+        if is_unsent { Failure::new(failure.status, failure.error + "; nothing was changed") } else { failure }
+    }
+}
+
+/// Sends one request. If this is cancelled, the session expires like that of any client that has vanished.
+pub(super) async fn write(user: &User, op: OpCode, record: impl FnOnce(&mut Writer<'_>)) -> Result<(), WriteError> {
+    let unsent = |failure| WriteError { failure, is_unsent: true };
+    let unavailable = |why| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why);
     let (control, frame) = (&user.console.control, request(op, record));
     if frame.len() > control.config.client.jute_max_buffer_bytes as usize {
-        return Err(bad_request("the change is larger than one request may be (jute.maxbuffer); nothing was changed"));
+        return Err(unsent(bad_request("the change is larger than one request may be (jute.maxbuffer)")));
     }
     let _turn = user.console.state.writing.lock().await;
     let (machines, address, ids) = (&control.machines, user.address, user.ids.clone());
-    let conn = machines.shard(move |shard, now, _| shard.on_guest(address, &ids, now)).await?;
+    let conn = machines.shard(move |shard, now, _| shard.on_guest(address, &ids, now)).await.map_err(Failure::from)?;
     let answer = if exchange(machines, conn, handshake()).await.is_some() {
         let answer = exchange(machines, conn, frame).await;
         exchange(machines, conn, request(OpCode::CloseSession, |_| {})).await;
         answer
             .and_then(|it| error_in(&it, op).ok())
-            .ok_or("the ensemble has not answered; the change may have been made or not")
+            .ok_or_else(|| unavailable("the ensemble has not answered; the change may have been made or not").into())
     } else {
-        Err("this member opens no session now, most likely because it has no leader; nothing was changed")
+        Err(unsent(unavailable("this member opens no session now, most likely because it has no leader")))
     };
     // A shard that does not answer now closes the silent connection later.
     let _ = machines.shard(move |shard, _, out| shard.on_hangup(conn, out)).await;
-    match answer.map_err(|why| Failure::new(StatusCode::SERVICE_UNAVAILABLE, why))? {
+    match answer? {
         0 => Ok(()),
-        code => Err(refusal(code)),
+        code => Err(refusal(code).into()),
     }
 }
 

@@ -41,7 +41,7 @@ use serde_json::{Value, json};
 
 use super::changes::Editor;
 use super::query::Turn;
-use super::session::write;
+use super::session::{WriteError, write};
 use super::user::User;
 use super::{Answer, Console, bad_request, compute, past};
 use crate::control::Failure;
@@ -127,15 +127,14 @@ async fn carry_out(_: Editor, user: User, Json(order): Json<Order>) -> Answer {
     let mut done = 0;
     while let Some(count) = requests(&user, &steps[done..])?.first().map(|request| request.len()) {
         let sent = send(&user, &steps[done..][..count]).await;
-        if sent.as_ref().is_err_and(|it| it.status == StatusCode::BAD_REQUEST)
+        if sent.as_ref().is_err_and(|it| it.failure.status == StatusCode::BAD_REQUEST)
             && plan.free_room_first(&mut steps[done..])
         {
             continue;
         }
-        sent.map_err(|Failure { status, error }| {
-            let certain = error.strip_suffix("; nothing was changed");
-            let unsure = if status == StatusCode::SERVICE_UNAVAILABLE && certain.is_none() { count } else { 0 };
-            Failure::new(status, format!("{}; {}", certain.unwrap_or(&error), progress(&steps, done, unsure)))
+        sent.map_err(|WriteError { failure: Failure { status, error }, is_unsent }| {
+            let unsure = if status == StatusCode::SERVICE_UNAVAILABLE && !is_unsent { count } else { 0 };
+            Failure::new(status, format!("{error}; {}", progress(&steps, done, unsure)))
         })?;
         done += count;
     }
@@ -215,8 +214,9 @@ async fn plan_reversal(
         let mut plan =
             undo::reverse(&then.reversals, &then.hidden, Subtree { znodes: &znodes, hidden: &hidden }, &force);
         plan.warnings.splice(..0, accident.notes_on_nearby(&path));
-        plan.warnings
-            .extend(accident.is_cut.then(|| "The history has a gap, so the accident may have begun earlier.".into()));
+        plan.warnings.extend(
+            accident.follows_gap.then(|| "The history has a gap, so the accident may have begun earlier.".into()),
+        );
         Ok(Prepared { path, then, accident: Some(Group { selection, changes }), plan })
     })
     .await
@@ -312,7 +312,7 @@ fn requests<'a>(user: &User, steps: &'a [Step]) -> Result<Vec<&'a [Step]>, Failu
     if all.len() > TRANSACTIONS_MAX { Err(too_large()) } else { Ok(all) }
 }
 
-async fn send(user: &User, request: &[Step]) -> Result<(), Failure> {
+async fn send(user: &User, request: &[Step]) -> Result<(), WriteError> {
     if let [step] = request {
         return write(user, op(step), |w| encode(w, step)).await;
     }

@@ -217,7 +217,7 @@ mod tests {
             // The first four bytes of a record are zeros, so they look like padding.
             let notes = usize::from(at > second_record + 4);
             let expected = Ok((vec![0x1_0000_0001], notes));
-            assert_eq!(replayed(&[twice[..at].to_vec()], Zxid::ZERO), expected, "cut at {at}");
+            assert_eq!(replayed(&[twice[..at].to_vec()], Zxid::ZERO), expected, "truncated at {at}");
         }
     }
 }

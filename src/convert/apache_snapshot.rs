@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn all_four_forms_of_the_end_are_read_and_every_cut_and_flip_refused() {
+    fn all_four_forms_of_the_end_are_read_and_every_truncation_and_flip_refused() {
         let sessions = BTreeMap::from([(SessionId(9), 4000)]);
         let file = snapshot_of(&Tree::new(TreeRules::default()), &sessions);
         let seal_1 = file.len() - 54;
@@ -448,7 +448,7 @@ mod tests {
         assert!(read_bytes(&last_zxid_only).is_ok_and(|read| read.digest.is_none()));
         for at in 0..file.len() {
             let is_form = at == seal_1 || at == file.len() - 21;
-            assert!(is_form || read_bytes(&file[..at]).is_err(), "cut at {at}");
+            assert!(is_form || read_bytes(&file[..at]).is_err(), "truncated at {at}");
             let mut bad = file.clone();
             bad[at] ^= 2;
             // The dbid may have any value, but the checksums cover it.

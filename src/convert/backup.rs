@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_check_finds_every_cut_and_flip_that_loses_something() {
+    fn the_check_finds_every_truncation_and_flip_that_loses_something() {
         let (tree, mut file) = (Tree::new(tree_rules()), Vec::new());
         let mut take = |bytes: &[u8]| file.write_all(bytes).map_err(crate::refused);
         crate::write_backup(Frozen::new(&tree, [].into_iter(), Zxid(7)), &mut take).unwrap();
@@ -133,7 +133,7 @@ mod tests {
         for at in 0..file.len() {
             // The znodes and the digest end with a seal, too.
             let is_at_seal = [21, 54].contains(&(file.len() - at));
-            assert!(is_at_seal || check(&file[..at]).is_err(), "cut at {at}");
+            assert!(is_at_seal || check(&file[..at]).is_err(), "truncated at {at}");
             let mut bad = file.clone();
             bad[at] ^= 2;
             assert!(check(&bad[..]).is_err(), "flip at {at}");

@@ -149,7 +149,8 @@ pub struct Accident {
     /// What other sessions have deleted in the seconds before.
     pub deleted_before: usize,
     /// A gap lies just before it, so it may have begun earlier.
-    pub is_cut: bool,
+    #[serde(rename = "is_cut")]
+    pub follows_gap: bool,
     /// `None` from release 0.3.0.
     pub selection: Option<Selection>,
     /// What the undo leaves out, and the operator may have meant.
@@ -160,7 +161,16 @@ pub struct Accident {
 impl Accident {
     pub(crate) fn ending_with(last: Change) -> Accident {
         let (first, top) = (last.zxid, last.path.clone());
-        Accident { last, first, top, changes: 0, deleted_before: 0, is_cut: false, selection: None, nearby: Vec::new() }
+        Accident {
+            last,
+            first,
+            top,
+            changes: 0,
+            deleted_before: 0,
+            follows_gap: false,
+            selection: None,
+            nearby: Vec::new(),
+        }
     }
 }
 
@@ -238,8 +248,22 @@ pub struct Past {
     pub known: Known,
 }
 
-/// How the caveat begins that says that a member may lack the newest changes.
+// Servers of 0.3.0 send these facts only as text, and its commands look for these words: keep them.
+/// Begins the caveat that a member may lack the newest changes.
 pub const STALE: &str = "This member";
+/// Begins the caveat that says where the history starts.
+pub const BEGINNING: &str = "Nothing is known before";
+/// In that caveat, if older changes are past the age limit.
+pub const AGE_LIMIT: &str = "historyHours";
+/// In the message of [`Error::Hidden`](crate::Error::Hidden), which shares its code with other errors.
+pub const HIDDEN_BY_ACL: &str = "an ACL of then";
+
+impl Stretch {
+    /// The words that identify the caveat about this gap. They are fixed, like [`STALE`].
+    pub fn unknown_changes(&self) -> String {
+        format!("changes after zxid {} up to {} are not known", self.after, self.through)
+    }
+}
 
 impl Known {
     pub fn staleness(&self) -> Option<&String> {

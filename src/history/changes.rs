@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::txn::{Entry, TxnHeader};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Change, Changes, Known, User, Writer};
+use crate::answers::{BEGINNING, Change, Changes, Known, User, Writer};
 use crate::bounds::is_within;
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
@@ -36,7 +36,7 @@ pub struct Query {
     pub until: Option<Moment>,
     /// Only transactions with lower zxids.
     pub before: Option<Zxid>,
-    /// A transaction is not cut in two, so the list may be longer.
+    /// A transaction is never split, so the list may be longer.
     pub limit: usize,
 }
 
@@ -214,7 +214,7 @@ impl Source<'_> {
         caveats.append(&mut listing.caveats);
         caveats.extend(listing.unlisted);
         if !has_more && since.is_none() && (why != Start::Created || query.since.is_some()) {
-            caveats.push(format!("Nothing is known before {} (zxid {}): {why}.", utc(from.1), from.0));
+            caveats.push(format!("{BEGINNING} {} (zxid {}): {why}.", utc(from.1), from.0));
         }
         if let Some(pair) = changes.windows(2).find(|pair| pair[1].time.0.saturating_sub(pair[0].time.0) > JUMP_MS) {
             let (later, earlier) = (pair[0].zxid, pair[1].zxid);

@@ -4,6 +4,7 @@ use std::{fmt, io};
 
 use ringkeeper_wire::base::{WallMs, Zxid};
 
+use crate::answers::{AGE_LIMIT, HIDDEN_BY_ACL, Stretch};
 use crate::moment::{Moment, as_read, utc};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -80,7 +81,7 @@ impl fmt::Display for Start {
                  and so may a folder replaced.* in the data directory"
             }
             Start::Purged => "older files were purged. Another member may know more",
-            Start::Age => "ringkeeper.historyHours allows no more",
+            Start::Age => return write!(f, "ringkeeper.{AGE_LIMIT} allows no more"),
             Start::Bytes => "ringkeeper.historyMb allows no more",
         })
     }
@@ -88,9 +89,8 @@ impl fmt::Display for Start {
 
 impl fmt::Display for Gap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Gap { after, through, file } = self;
-        write!(f, "changes after zxid {after} up to {through} are not known: ")?;
-        match file {
+        write!(f, "{}: ", Stretch { after: self.after, through: self.through }.unknown_changes())?;
+        match &self.file {
             Some(file) => write!(f, "the journal is damaged or missing at {file}"),
             None => f.write_str("this member skipped them when it caught up with its leader"),
         }
@@ -123,7 +123,7 @@ impl fmt::Display for Error {
             Error::Hidden(path) => {
                 write!(
                     f,
-                    "an ACL of then or of now hides the past of {path} from you: log in as somebody who may read it"
+                    "{HIDDEN_BY_ACL} or of now hides the past of {path} from you: log in as somebody who may read it"
                 )
             }
             Error::TooLarge { bytes_max } => write!(

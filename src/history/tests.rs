@@ -454,5 +454,5 @@ fn the_last_accident_is_a_whole_deletion_or_a_new_value_and_no_ordinary_work() {
     assert_eq!(found(&server), deletion);
     let (file, offset) = server.batch_of(deleted[0]);
     file[offset + 110] ^= 1;
-    assert!(server.source().last_accident(&at("/t"), None).unwrap().accident.unwrap().is_cut);
+    assert!(server.source().last_accident(&at("/t"), None).unwrap().accident.unwrap().follows_gap);
 }

@@ -74,7 +74,7 @@ pub(crate) struct Timeline<'a> {
     /// Those that the segments continue, oldest first. Their heads are not checked.
     pub snapshots: Vec<Zxid>,
     /// The oldest segment that is shown, and why it is.
-    cut: Option<(usize, Start)>,
+    oldest_shown: Option<(usize, Start)>,
     unsaved_bytes: Cell<usize>,
 }
 
@@ -99,7 +99,7 @@ impl<'a> Timeline<'a> {
             ids.extend(files.segments(Folder::EarlierJournal)?.into_iter().filter(|id| *id < floor));
         }
         snapshots.retain(|zxid| *zxid <= through);
-        let (mut segments, mut cut, mut bytes_so_far) = (Vec::<Segment>::new(), None, 0u64);
+        let (mut segments, mut oldest_shown, mut bytes_so_far) = (Vec::<Segment>::new(), None, 0u64);
         for id in ids {
             source.go_on()?;
             let Some(reach) = journals.iter_mut().find(|it| it.floor <= id) else { break };
@@ -109,22 +109,26 @@ impl<'a> Timeline<'a> {
             let Segment { bytes, front, .. } = segment;
             bytes_so_far = bytes_so_far.saturating_add(bytes);
             // The newest is mostly empty, so the one before it is always shown.
-            if cut.is_none() && bytes_so_far > bounds.bytes && segments.len() >= 2 {
-                cut = Some((segments.len() - 1, Start::Bytes));
+            if oldest_shown.is_none() && bytes_so_far > bounds.bytes && segments.len() >= 2 {
+                oldest_shown = Some((segments.len() - 1, Start::Bytes));
             }
-            if cut.is_none() && front.after < through && front.time.is_some_and(|time| time <= bounds.horizon(now)) {
-                cut = Some((segments.len(), Start::Age));
+            if oldest_shown.is_none()
+                && front.after < through
+                && front.time.is_some_and(|time| time <= bounds.horizon(now))
+            {
+                oldest_shown = Some((segments.len(), Start::Age));
             }
             segments.push(segment);
-            let needed = cut.map(|(at, _)| front.after..=segments[at].front.after);
+            let needed = oldest_shown.map(|(at, _)| front.after..=segments[at].front.after);
             if needed.is_some_and(|range| snapshots.iter().any(|zxid| range.contains(zxid))) {
                 break;
             }
         }
         segments.reverse();
-        let cut = cut.map(|(at, why)| (segments.len() - 1 - at, why));
+        let oldest_shown = oldest_shown.map(|(at, why)| (segments.len() - 1 - at, why));
         journals.retain(|it| it.floor >= segments.first().map_or(floor, |first| first.reach.floor));
-        let mut timeline = Timeline { source, journals, segments, snapshots, cut, unsaved_bytes: Cell::new(0) };
+        let mut timeline =
+            Timeline { source, journals, segments, snapshots, oldest_shown, unsaved_bytes: Cell::new(0) };
         match timeline.segments.first() {
             Some(_) if timeline.is_complete() => {}
             Some(first) => timeline.snapshots.retain(|zxid| *zxid >= first.front.after),
@@ -161,7 +165,7 @@ impl<'a> Timeline<'a> {
     }
 
     pub fn start_time(mut self) -> Option<WallMs> {
-        self.cut.take_if(|(_, why)| *why == Start::Age);
+        self.oldest_shown.take_if(|(_, why)| *why == Start::Age);
         self.start().ok().map(|((_, time), _)| time)
     }
 
@@ -182,7 +186,7 @@ impl<'a> Timeline<'a> {
             (true, _) => Start::Replaced,
         };
         let horizon = self.source.bounds.horizon(self.source.now);
-        let bound = match self.cut {
+        let bound = match self.oldest_shown {
             Some((at, Start::Age)) => {
                 let last = match self.last_at(at, horizon) {
                     Err(Error::Damaged(gap)) => gap.after,

@@ -9,6 +9,10 @@ use x509_parser::signature_algorithm::SignatureAlgorithm;
 
 use super::names::java_name;
 
+/// In every message about a refused certificate. Commands look for it, because the released errors of TLS and of the
+/// client are strings.
+pub const CERTIFICATE: &str = "certificate";
+
 /// The names of this side's trust store and key store, for messages.
 pub type Stores = (&'static str, &'static str);
 
@@ -117,20 +121,22 @@ fn in_words(name: &dyn std::fmt::Debug) -> String {
 
 pub fn explain(error: &Error, (trust, key): Stores) -> String {
     match error {
-        Error::InvalidCertificate(fault) => format!("its certificate {}", explain_certificate(fault, trust)),
+        Error::InvalidCertificate(fault) => format!("its {CERTIFICATE} {}", explain_certificate(fault, trust)),
         Error::NoCertificatesPresented => {
-            "it shows no certificate, and needs one from an authority that is trusted here".to_owned()
+            format!("it shows no {CERTIFICATE}, and needs one from an authority that is trusted here")
         }
         Error::InvalidMessage(_) => "it does not speak TLS at this port".to_owned(),
-        Error::AlertReceived(Alert::CertificateRequired) => format!("it wants a certificate; give {key}"),
+        Error::AlertReceived(Alert::CertificateRequired) => format!("it wants a {CERTIFICATE}; give {key}"),
         Error::AlertReceived(Alert::CertificateExpired) => {
-            format!("it says that the certificate in {key} has expired; renew it")
+            format!("it says that the {CERTIFICATE} in {key} has expired; renew it")
         }
-        Error::AlertReceived(Alert::CertificateRevoked) => format!("it says that the certificate in {key} is revoked"),
+        Error::AlertReceived(Alert::CertificateRevoked) => {
+            format!("it says that the {CERTIFICATE} in {key} is revoked")
+        }
         Error::AlertReceived(
             Alert::UnknownCA | Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnsupportedCertificate,
         ) => {
-            format!("it rejects the certificate in {key}; its trust store needs that certificate's CA")
+            format!("it rejects the {CERTIFICATE} in {key}; its trust store needs that certificate's CA")
         }
         Error::AlertReceived(Alert::ProtocolVersion)
         | Error::PeerIncompatible(
@@ -143,7 +149,7 @@ pub fn explain(error: &Error, (trust, key): Stores) -> String {
             "no version of TLS is common to both; enable TLSv1.2 or TLSv1.3 on both sides (enabledProtocols)".to_owned()
         }
         Error::AlertReceived(Alert::HandshakeFailure) => {
-            format!("it ends the handshake: it wants a certificate ({key}), or no cipher suite is common to both")
+            format!("it ends the handshake: it wants a {CERTIFICATE} ({key}), or no cipher suite is common to both")
         }
         Error::AlertReceived(alert) => {
             format!("it ends the connection with the alert \"{}\"; its log says why", in_words(alert))

@@ -44,7 +44,7 @@ mod tests;
 
 pub use client::Client;
 pub use context::{Context, Served};
-pub use diagnosis::unlike_java;
+pub use diagnosis::{CERTIFICATE, unlike_java};
 pub use issue::{Authority, Holder};
 pub use names::Facts;
 pub use ringkeeper_wire::base::acl_names::is_x509_name as is_name;

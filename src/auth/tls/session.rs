@@ -8,6 +8,7 @@ use ringkeeper_wire::base::WallMs;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, Connection, HandshakeKind, ServerConfig, ServerConnection};
 
+use super::CERTIFICATE;
 use super::client::Client;
 use super::context::Context;
 use super::names::Facts;
@@ -123,7 +124,7 @@ impl Session {
         }
     }
 
-    /// Appends the last record. It tells the other side that the connection was not cut short.
+    /// Appends the last record. It tells the other side that the stream was not truncated.
     pub fn close(&mut self, records: &mut Vec<u8>) {
         self.tls.send_close_notify();
         self.flush(records);
@@ -135,9 +136,9 @@ impl Session {
     /// has expired since a session that this one resumes.
     pub fn other(&self, address: IpAddr, hosts: &[String], now: WallMs) -> Result<Option<String>, String> {
         let Some(certificate) = self.tls.peer_certificates().and_then(|chain| chain.first()) else { return Ok(None) };
-        let facts = Facts::of(certificate).ok_or("its certificate cannot be read")?;
+        let facts = Facts::of(certificate).ok_or_else(|| format!("its {CERTIFICATE} cannot be read"))?;
         if !(facts.valid.0..=facts.valid.1).contains(&(now.0 / 1000)) {
-            return Err(format!("its certificate ({}) is not valid now", facts.subject));
+            return Err(format!("its {CERTIFICATE} ({}) is not valid now", facts.subject));
         }
         if let Some(setting) = self.named_by
             && !facts.names(address)
@@ -145,7 +146,7 @@ impl Session {
         {
             let own = address.to_canonical().to_string();
             let more: String = hosts.iter().filter(|host| **host != own).map(|host| format!(" or {host}")).collect();
-            return Err(format!("its certificate ({}) does not name {own}{more} ({setting})", facts.subject));
+            return Err(format!("its {CERTIFICATE} ({}) does not name {own}{more} ({setting})", facts.subject));
         }
         Ok(Some(facts.subject))
     }

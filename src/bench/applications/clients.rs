@@ -38,7 +38,7 @@ impl Reply<'_> {
         self.body
             .first_chunk()
             .map(|count| u32::from_be_bytes(*count) as usize)
-            .ok_or_else(|| "a listing is cut off".into())
+            .ok_or_else(|| "a listing is truncated".into())
     }
 }
 

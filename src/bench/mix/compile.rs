@@ -14,7 +14,7 @@ pub struct Mix {
     pub(super) requests: Choice,
     /// Sets of created znodes that requests take from; each connection has its own.
     pub(super) pools: usize,
-    /// Random values are cut out of this.
+    /// Random values are slices of this.
     pub(super) noise: Vec<u8>,
     pub(super) connections: usize,
     request_bytes_max: usize,

@@ -1,7 +1,7 @@
 //! Mixes: workloads that are a weighted choice of operations on znodes and values of many sizes.
 //!
 //! Mixes are the workloads of ClickHouse's keeper-bench, by name or from a file of its own format. Requests differ
-//! in length, so they are encoded when they are sent, though without allocating: values are cut out of one
+//! in length, so they are encoded when they are sent, though without allocating: values are slices of one
 //! block of noise, and the znodes a connection has created are remembered as numbers.
 //!
 //! ```text

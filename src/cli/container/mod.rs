@@ -157,7 +157,8 @@ fn prepare() -> Result<Request, Refusal> {
     if let Some(origin) = copied::origin(&zoo_cfg, &written) {
         tracing::error!(
             code = "RK2007",
-            "this volume lists members such as {origin}, and none of ZOO_SERVERS, so the server waits and calls nobody. Go back \
+            "the configuration and the data list different servers: this volume lists members such as {origin}, and none \
+             of ZOO_SERVERS. The server waits, and connects to no member. Go back \
              to those names and ports; or run `ringkeeper detach` in every pod, to make them an ensemble of their own"
         );
         return Err(serve_after(|| copied::origin(&zoo_cfg, &written).is_none()));
@@ -199,7 +200,11 @@ fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
         tracing::warn!(code = "RK1506", "{text}");
     }
     for other in directories::unused(data) {
-        tracing::warn!(code = "RK1507", "{other} has data, too, which is not served: dataDir is {}", data.display());
+        tracing::warn!(
+            code = "RK1507",
+            "a second directory, {other}, also contains data; only dataDir {} is served",
+            data.display()
+        );
     }
     Ok(())
 }
@@ -235,7 +240,11 @@ fn ensure_myid(file: &Path, wanted: Option<u64>) -> Result<(), Refusal> {
     let known = saved::text(&known);
     let known = known.trim();
     if let Some(wanted) = wanted.filter(|wanted| wanted.to_string() != known) {
-        tracing::warn!(code = "RK1502", "this is server {known}, as {} says, and not {wanted}", file.display());
+        tracing::warn!(
+            code = "RK1502",
+            "the volume belongs to another member: starting as server {known}, as {} says, instead of {wanted}",
+            file.display()
+        );
     }
     Ok(())
 }

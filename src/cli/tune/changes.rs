@@ -34,7 +34,7 @@ impl Changes {
     }
 
     fn disk(&mut self, host: &Host, latency: Option<&Latency>) {
-        let why = "The journal lies in memory: a power cut loses acknowledged writes.";
+        let why = "The journal lies in memory: a power failure loses acknowledged writes.";
         self.add(latency.is_some_and(|it| it.is_in_memory), "put dataLogDir on a disk", why);
         let why = "Every write waits for a sync, and one in a hundred takes more than 10 ms.";
         self.add(latency.is_some_and(|it| it.p99 > SLOW_SYNC), "put dataLogDir on a faster disk", why);

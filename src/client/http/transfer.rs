@@ -164,7 +164,7 @@ impl Transfer {
     }
 }
 
-/// A body that is cut off just ends: each caller knows where its own should.
+/// A truncated body just ends: each caller knows where its own should.
 impl Read for Transfer {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty()

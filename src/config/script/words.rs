@@ -176,8 +176,8 @@ impl Run<'_> {
         }
         let halves = (0..=value.len()).filter_map(|at| value.split_at_checked(at));
         let mut rests = halves.filter_map(|(front, end)| {
-            let (cut, rest) = if is_front { (front, end) } else { (end, front) };
-            (matches(&pattern, cut) == Ok(true)).then_some(rest)
+            let (removed, rest) = if is_front { (front, end) } else { (end, front) };
+            (matches(&pattern, removed) == Ok(true)).then_some(rest)
         });
         if is_front == (operator.len() == 1) { rests.next() } else { rests.next_back() }.unwrap_or(value).to_owned()
     }

@@ -12,6 +12,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_auth::tls::ClientAuth;
 use ringkeeper_state::mail::{Audited, Outcome, SurveyKind};
 use ringkeeper_state::tree::acl::{SUPER, permits};
@@ -52,7 +53,7 @@ impl FromRequestParts<Control> for Authorised {
 }
 
 /// Whether the request comes directly from a program on this host. A proxy's does not. Nor does a browser's that calls
-/// this host by a name, because a foreign page can make its own name point here.
+/// this host by a name, because another site's page can make its own name point here.
 fn is_local(request: &Parts) -> bool {
     let is_ours = |host: &HeaderValue| {
         let Ok(host) = Authority::try_from(host.as_bytes()) else { return false };
@@ -63,7 +64,7 @@ fn is_local(request: &Parts) -> bool {
         && request.headers.get(header::HOST).is_none_or(is_ours)
 }
 
-/// Refuses an unknown `Host` on a loopback port: it means a foreign page whose name was made to point here.
+/// Refuses an unknown `Host` on a loopback port: it means another site's page whose name was made to point here.
 pub(super) async fn check_host(State(control): State<Control>, request: Request, next: Next) -> Response {
     let config = &control.config;
     let Some(host) = origin::host(request.headers()) else { return next.run(request).await };
@@ -83,7 +84,7 @@ impl Control {
         let needs_certificate =
             self.config.client.secure.tls.client_auth == ClientAuth::Need && !self.has_plain_port().await?;
         let why = if needs_certificate && !ids.iter().any(|id| id.scheme == "x509" || id.scheme == SUPER) {
-            "clients of this server need a certificate: show one, or log in as the super user".to_owned()
+            format!("clients of this server need a {CERTIFICATE}: show one, or log in as the super user")
         } else if !self.machines.shard(move |shard, _, _| shard.settings().admits(&ids)).await? {
             format!("this server enforces a login by {}", self.config.auth.enforce_auth_schemes.join(" or "))
         } else {

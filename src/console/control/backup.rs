@@ -10,6 +10,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
+use ringkeeper_client::phrases::{NOT_RESTORED, SWITCHED_OFF};
 use ringkeeper_convert::ConvertError;
 use ringkeeper_machines::replica::{Replica, State, restored_epoch};
 use ringkeeper_state::mail::metrics::{Basic, Counter};
@@ -43,7 +44,7 @@ impl Control {
 }
 
 pub(super) fn switched_off(key: &str) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is switched off by {key}=false"))
+    Failure::new(StatusCode::SERVICE_UNAVAILABLE, format!("The command is {SWITCHED_OFF} by {key}=false"))
 }
 
 fn internal_error(why: impl Into<String>) -> Failure {
@@ -93,7 +94,7 @@ pub(super) async fn snapshot(request: &Parts, is_for_disk: bool, control: &Contr
         (ringkeeper_convert::backup_bytes(&state, replica.tree()), state, ticket)
     });
     let (bytes, state, ticket) = taken.await?;
-    tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the command snapshot begins");
+    tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the snapshot command started");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
     control.note_follower(request, state.zxid);
     Ok(SnapshotBody {
@@ -174,7 +175,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
     let permit = control.turn(request, &control.restores, Counter::RestoreRateLimitedCount).await?;
     let (caller, began) = (Caller::of(request).address, Instant::now());
-    tracing::info!(%caller, "the command restore begins");
+    tracing::info!(%caller, "the restore command started");
     let restored = replace(body, permit, control).await;
     match &restored {
         Ok(_) => {
@@ -182,7 +183,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
             control.machines.note(move |metrics| metrics.add(Basic::RestoreTime, took_ms)).await;
         }
         Err(failure) => {
-            tracing::warn!(code = "RK5003", %caller, why = failure.error, "the command restore has failed");
+            tracing::warn!(code = "RK5003", %caller, why = failure.error, "the restore command failed");
             control.machines.count(Counter::RestoreErrorCount).await;
         }
     }
@@ -207,7 +208,7 @@ async fn replace(body: Body, permit: Permit, control: &Control) -> Result<Zxid, 
     .await;
     // Apache says 500 (parity AD-76), which makes callers send the same file again.
     let (mut state, from) =
-        state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("Nothing was changed: {why}")))?;
+        state.map_err(|why| Failure::new(StatusCode::BAD_REQUEST, format!("{NOT_RESTORED}: {why}")))?;
     make_room(control, stream::bytes(&state.tree, 0) + state.tree.stored_acl_bytes()).await?;
     let own =
         control.machines.replica(|replica, _, _| (replica.ensemble_id(), replica.last_proposed(), replica.leads()));
@@ -248,7 +249,7 @@ pub(super) async fn make_room(control: &Control, bytes: u64) -> Result<(), Failu
             Err(why) => break why,
         }
     };
-    Err(Failure::new(StatusCode::INSUFFICIENT_STORAGE, format!("Nothing was changed: {why}")))
+    Err(Failure::new(StatusCode::INSUFFICIENT_STORAGE, format!("{NOT_RESTORED}: {why}")))
 }
 
 /// The body of a request, for a thread that may block.

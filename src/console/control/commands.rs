@@ -301,7 +301,7 @@ async fn shed(body: Body, control: &Control) -> Result<Value, Failure> {
     let closed: usize =
         control.machines.shards(move |shard, now, out| shard.shed(percentage, now, out)).await?.iter().sum();
     if closed > 0 {
-        tracing::info!(closed, percentage, "connections of clients were closed by the command shed_connections");
+        tracing::info!(closed, percentage, "the shed_connections command closed client connections");
     }
     Ok(json!({ "connections_shed": closed, "percentage_requested": percentage }))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
+use ringkeeper_client::phrases::{ASK_THE_LEADER, NO_LEADER};
 use ringkeeper_wire::base::ServerId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -32,11 +33,11 @@ pub(super) async fn run(
         _ if control.config.ensemble.is_none() => {
             return Err(refuse("this server is standalone, so there is nobody to take over".to_owned()));
         }
-        (None, _) => return Err(refuse("this server has no leader".to_owned())),
+        (None, _) => return Err(refuse(format!("this server {NO_LEADER}"))),
         (Some(leader), leads) if wanted.map_or(!leads, |wanted| wanted == leader) => {
             return Ok(Json(json!({ "leader": leader.0, "moved": false })));
         }
-        (Some(leader), false) => return Err(refuse(format!("server {leader} leads: ask that one"))),
+        (Some(leader), false) => return Err(refuse(format!("server {leader} {ASK_THE_LEADER}"))),
         (Some(_), true) => {}
     }
     let successor = control.machines.replica(move |replica, now, out| replica.hand_over(wanted, now, out)).await?;

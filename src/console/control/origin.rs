@@ -1,6 +1,6 @@
 //! The origin of a request, by its headers: the host name that it used, and whether a proxy forwarded it.
 //!
-//! A foreign web page can point its own name at this server (DNS rebinding), but then `Host` has that name.
+//! Another site's page can point its own name at this server (DNS rebinding), but then `Host` has that name.
 
 use std::net::IpAddr;
 

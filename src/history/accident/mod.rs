@@ -98,7 +98,7 @@ impl Walk<'_> {
         let gap = self.gaps.iter().map(|gap| gap.through).filter(|end| *end < accident.last.zxid).max();
         let end = gap.or(Some(self.from).filter(|_| !is_all)).filter(|end| before <= Some(*end));
         let is_one_write = accident.changes == 1 && selection.op != Some(Op::Delete);
-        accident.is_cut =
+        accident.follows_gap =
             !is_one_write && end.is_some_and(|end| !self.was_reached_by(end, WallMs(began.0.saturating_sub(PAUSE_MS))));
         nearby.retain(|_, (_, time)| time.0.saturating_sub(accident.last.time.0) <= NEARBY_MS);
         accident.nearby = nearby.into_values().map(|(group, _)| group).collect();
@@ -136,7 +136,7 @@ impl Walk<'_> {
         if selection.after < through {
             timeline.scan((selection.after, through), crate::index::Key::subtree(self.path).as_deref(), &mut |_| ())?;
         }
-        Ok(self.describe(selection, true)?.map(|it| Accident { is_cut: false, ..it }))
+        Ok(self.describe(selection, true)?.map(|it| Accident { follows_gap: false, ..it }))
     }
 }
 

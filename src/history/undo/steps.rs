@@ -204,7 +204,7 @@ impl Plan {
     }
 }
 
-/// Cuts steps into requests: a multi if there are several, or else the plain operation, which holds a larger value.
+/// Splits steps into requests: a multi if there are several, or else the plain operation, which holds a larger value.
 pub fn requests(mut steps: &[Step], steps_max: usize, bytes_max: usize) -> Vec<&[Step]> {
     let mut all = Vec::new();
     while !steps.is_empty() {

@@ -225,7 +225,7 @@ fn plan_between(then: &Model, now: &Model, hidden: &[Vec<String>; 2]) -> Plan {
     plan(Subtree { znodes: &old, hidden: &hidden[0] }, Subtree { znodes: &live, hidden: &hidden[1] })
 }
 
-/// Every second run is cut short somewhere, and planned again.
+/// Every second run is interrupted somewhere, and planned again.
 #[test]
 fn a_random_tree_becomes_what_it_was_and_nothing_else_is_touched() {
     for seed in 0..5000 {

@@ -31,7 +31,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Loads one snapshot; `-` is standard input. Errors: it is cut or damaged.
+    /// Loads one snapshot; `-` is standard input. Errors: it is truncated or damaged.
     pub fn load(path: &Path) -> Result<Contents, String> {
         Contents::read(path).map_err(code("RK7011"))
     }

@@ -9,7 +9,9 @@ use std::io::{self, Read, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::http::Transfer;
+use ringkeeper_client::phrases::{ACCESS_DENIED, RATE_LIMITED, SWITCHED_OFF, TLS_FAILED, WANTS_TLS};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
@@ -30,7 +32,7 @@ const DOUBT: Duration = Duration::from_secs(10);
 /// A trouble that lasts is said again after this long.
 const REMINDER: Duration = Duration::from_secs(60);
 /// Refusals do not pass by waiting, unless somebody is just replacing a certificate or a password.
-const REFUSALS: [&str; 5] = ["TLS with", "wants TLS", "certificate", "access denied", "switched off"];
+const REFUSALS: [&str; 5] = [TLS_FAILED, WANTS_TLS, CERTIFICATE, ACCESS_DENIED, SWITCHED_OFF];
 const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// The log of a small tree grows to this length before the next snapshot.
 const LOG_BYTES: u64 = 64 << 20;
@@ -162,7 +164,7 @@ impl<'a> Follower<'a> {
         self.reached = Some((replayed.contents.zxid, replayed.contents.moment()));
         self.ensemble = replayed.contents.ensemble.clone();
         self.prune(replayed.contents.time)?;
-        // Nothing is cut off, nor written behind a flaw.
+        // A log with a flaw is neither truncated nor appended to.
         match replayed.flaw {
             None => self.open(part, replayed.start, replayed.contents),
             Some(Flaw::Unfinished) => self.continue_in_new_part(replayed.contents),
@@ -292,7 +294,7 @@ impl<'a> Follower<'a> {
 
     /// Errors: nothing was ever saved here, so the cause is likely in the command line, unless it is the rate limit.
     fn wait(&mut self, why: String) -> Result<(), String> {
-        if self.number == 0 && !why.contains("Try again in") {
+        if self.number == 0 && !why.contains(RATE_LIMITED) {
             return Err(why);
         }
         let now = Instant::now();

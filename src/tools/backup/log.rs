@@ -109,7 +109,7 @@ impl<R: Read> LogReader<R> {
             Ok(Some((START, content))) => Start::decode(&content).ok(),
             _ => None,
         };
-        Ok(LogReader { source, start: start.ok_or("its beginning is cut or damaged")?, offset })
+        Ok(LogReader { source, start: start.ok_or("its beginning is truncated or damaged")?, offset })
     }
 
     pub fn next(&mut self) -> Result<Option<Frame>, Flaw> {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_unfinished_and_a_flip_is_damage() {
+    fn a_truncation_is_unfinished_and_a_flip_is_damage() {
         let start = Start { zxid: Zxid(5), time: WallMs(6), previous: Zxid::NONE, continues: true };
         let frames = vec![Frame::Records(b"records".to_vec()), Frame::Time(WallMs(9))];
         let parts = [start.encode(), frames[0].encode(), frames[1].encode()];
@@ -177,7 +177,7 @@ mod tests {
         for at in 0..file.len() {
             let whole = (at >= ends[0]).then(|| frames[..usize::from(at >= ends[1])].to_vec());
             let flaw = (!ends.contains(&at)).then_some(Flaw::Unfinished);
-            assert_eq!(read(&file[..at]), whole.clone().map(|whole| (start, whole, flaw)), "cut at {at}");
+            assert_eq!(read(&file[..at]), whole.clone().map(|whole| (start, whole, flaw)), "truncated at {at}");
             let mut bad = file.clone();
             bad[at] ^= 4;
             let found = read(&bad).map(|(_, frames, flaw)| (frames, matches!(flaw, Some(Flaw::Damaged(_)))));

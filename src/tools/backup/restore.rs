@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use ringkeeper_client::Options;
 use ringkeeper_client::http::{self, Transfer};
+use ringkeeper_client::phrases::NOT_RESTORED;
 use ringkeeper_client::roll::at_once;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
@@ -254,11 +255,12 @@ fn upload(contents: &Contents, bytes: u64, members: &Members, leader: &Member) -
     }
     let unknown = |why: String| format!("{leader}: {why}; all members have either the old data or the backup [RK7015]");
     match (with_progress(&format!("{leader} restores"), || transfer.head()), sent) {
-        (Ok(head), _) if head.status == 200 => {
-            transfer.json()["last_zxid"].as_i64().map(Zxid).ok_or_else(|| unknown("its answer is cut".to_owned()))
-        }
+        (Ok(head), _) if head.status == 200 => transfer.json()["last_zxid"]
+            .as_i64()
+            .map(Zxid)
+            .ok_or_else(|| unknown("its answer is incomplete".to_owned())),
         (Ok(head), _) => Err(match transfer.refusal(&head) {
-            why if why.starts_with("Nothing was changed") => format!("{leader}: {why}"),
+            why if why.starts_with(NOT_RESTORED) => format!("{leader}: {why}"),
             why if head.status < 500 => refused(why),
             why => unknown(why),
         }),

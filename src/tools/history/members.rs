@@ -4,7 +4,10 @@ use std::cell::OnceCell;
 use std::rc::Rc;
 
 use ringkeeper_client::{Client, Options};
-use ringkeeper_history::answers::{Accident, Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
+use ringkeeper_history::answers::{
+    AGE_LIMIT, Accident, BEGINNING, Changes, HIDDEN_BY_ACL, Known, LastAccident, Op, Past, Reversals, Selection,
+    Stretch,
+};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
 use ringkeeper_history::{AccidentQuery, Query};
@@ -17,8 +20,6 @@ use super::source::{all_pages, unreadable};
 use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::shell::context::Shell;
 use crate::shell::failure::{Failure, Kind, Outcome};
-
-const BEGINNING: &str = "Nothing is known before";
 
 pub(crate) struct Members {
     options: Options,
@@ -38,7 +39,7 @@ fn text(value: Option<impl ToString>) -> Option<String> {
 /// No other member is asked with a wrong login, or for what is forgotten. But a gap may have left an ACL unknown.
 fn is_final(failure: &Failure) -> bool {
     let why = failure.to_string();
-    (failure.is(Kind::Denied) || why.ends_with("[RK2130]")) && !why.contains("an ACL of then")
+    (failure.is(Kind::Denied) || why.ends_with("[RK2130]")) && !why.contains(HIDDEN_BY_ACL)
 }
 
 /// The gaps, and all before the history's beginning.
@@ -142,7 +143,7 @@ impl Members {
             })
         };
         let is_whole = |it: &Changes| {
-            let is_short = |caveat: &String| caveat.starts_with(BEGINNING) && !caveat.contains("historyHours");
+            let is_short = |caveat: &String| caveat.starts_with(BEGINNING) && !caveat.contains(AGE_LIMIT);
             it.known.gaps.is_empty() && !it.known.caveats.iter().any(is_short)
         };
         self.gather(ask, is_whole, fill)
@@ -192,11 +193,11 @@ impl Members {
             Ok((accident, if asked.since.is_some() { Vec::new() } else { unknown(&known) }, known.caveats))
         };
         let is_sure = |(accident, unknown, _): &Found| match accident {
-            Some(it) => !it.is_cut && unknown.iter().all(|gap| gap.through < it.last.zxid),
+            Some(it) => !it.follows_gap && unknown.iter().all(|gap| gap.through < it.last.zxid),
             None => unknown.is_empty(),
         };
         let merge = |one: Found, other: Found| {
-            let rank = |it: &Accident| (it.last.zxid, !it.is_cut, it.selection.is_some());
+            let rank = |it: &Accident| (it.last.zxid, !it.follows_gap, it.selection.is_some());
             (one.0.into_iter().chain(other.0).max_by_key(rank), Stretch::common(&one.1, &other.1), one.2)
         };
         let found = self.gather(ask, |it| is_sure(it) && it.0.iter().all(|it| it.selection.is_some()), merge)?;
@@ -243,7 +244,7 @@ fn fill(mut list: Changes, other: Changes) -> Changes {
         caveats.retain(|it| !it.starts_with(BEGINNING));
         caveats.extend(other.known.caveats.iter().filter(|it| it.starts_with(BEGINNING)).cloned());
     }
-    let beginning = |gap: &Stretch| format!("The changes after zxid {} up to {} are not known", gap.after, gap.through);
+    let beginning = |gap: &Stretch| format!("The {}", gap.unknown_changes());
     let filled = Vec::from_iter(gaps.iter().filter(|gap| !left.contains(gap)).map(beginning));
     caveats.retain(|caveat| !filled.iter().any(|it| caveat.starts_with(it)));
     let left = Vec::from_iter(left.into_iter().filter(|gap| from.is_none_or(|from| gap.through > from.0)));

@@ -4,6 +4,7 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::time::Duration;
 
 use ringkeeper_client::http::{self, Transfer};
+use ringkeeper_client::phrases::NEEDS_RINGKEEPER;
 use ringkeeper_client::{Error, Login, Options};
 use ringkeeper_history::records::{CONTENT_TYPE, Record};
 use serde::de::DeserializeOwned;
@@ -43,10 +44,10 @@ pub(super) fn get<T: DeserializeOwned>(
     let failed = |error| match error {
         Error::Login(why) => Kind::Denied.because(why),
         Error::Unreachable(why) => no_admin_port(&why),
-        Error::Protocol(why) if why.contains("/livez") => no_history(),
+        Error::Protocol(why) if why.ends_with(NEEDS_RINGKEEPER) => no_history(),
         error => unreadable(error),
     };
-    let (address, cut) =
+    let (address, interrupted) =
         (admin.to_string(), |why: io::Error| Kind::Connection.because(format!("{admin}: {why} [RK8020]")));
     // A port that hangs, or speaks something else, is found out before the long wait.
     match http::request(&Options { login: None, ..options.clone() }, &address, "GET", "/livez") {
@@ -54,10 +55,12 @@ pub(super) fn get<T: DeserializeOwned>(
         Err(error) => return Err(failed(error)),
     }
     let mut transfer = Transfer::get_as(login.as_deref(), options, &address, &target, PATIENCE).map_err(failed)?;
-    let head = transfer.head().map_err(cut)?;
+    let head = transfer.head().map_err(interrupted)?;
     let (status, text) = match head.status {
-        200 if head.header("content-type") == Some(CONTENT_TYPE) => read_records(transfer, take).map_err(cut)?,
-        200 => (200, io::read_to_string(transfer).map_err(cut)?),
+        200 if head.header("content-type") == Some(CONTENT_TYPE) => {
+            read_records(transfer, take).map_err(interrupted)?
+        }
+        200 => (200, io::read_to_string(transfer).map_err(interrupted)?),
         status => (status, transfer.refusal(&head)),
     };
     match status {

@@ -1,6 +1,7 @@
 //! `ringkeeper handover`: asks a server to give its leadership to another one.
 
 use clap::Args;
+use ringkeeper_client::phrases::{ASK_THE_LEADER, NO_LEADER};
 
 use super::admin_port::AdminPort;
 
@@ -33,7 +34,7 @@ fn ask(args: &HandoverArgs) -> Result<serde_json::Value, String> {
         // Only the leader acts. After its answer, another request could move leadership a second time.
         let is_from_follower = match &answer {
             Ok(answer) => answer["moved"] == false && args.to.is_none(),
-            Err(why) => why.contains("leads: ask that one") || why.contains("has no leader"),
+            Err(why) => why.contains(ASK_THE_LEADER) || why.contains(NO_LEADER),
         };
         last = answer;
         if !is_from_follower {

@@ -22,7 +22,7 @@ pub fn print(roll: &Roll, ensemble: &EnsembleClient, form: Form) {
 fn print_table(roll: &Roll, ensemble: &EnsembleClient) {
     let width = roll.view.members.values().map(|member| member.to_text().len()).max().unwrap_or(0);
     for (id, member) in &roll.view.members {
-        let product = ensemble.foreign_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
+        let product = ensemble.apache_version(*id).map(|version| format!(" (Apache {version})")).unwrap_or_default();
         println!("{:width$}  {:8}  {}{product}", member.to_text(), roll.mode(*id).unwrap_or("-"), roll.state(*id));
     }
     let (all, in_step) = (roll.view.voters().count(), roll.view.voters().filter(|id| roll.acknowledges(*id)).count());
@@ -40,7 +40,7 @@ fn print_json(roll: &Roll, ensemble: &EnsembleClient) {
             "zxid": roll.zxid(*id).map(|zxid| zxid.to_string()),
             "in_step": roll.is_in_step(*id),
             "state": roll.state(*id),
-            "apache": ensemble.foreign_version(*id),
+            "apache": ensemble.apache_version(*id),
         })
     });
     let (version, leader) = (format!("{:x}", roll.view.version), roll.leader().map(|(_, id)| id.0));

@@ -64,9 +64,11 @@ fn run(args: &PurgeArgs) -> Result<(), String> {
     // Before the lock, which would make a missing folder.
     fs::read_dir(dirs.journal_folder()).map_err(at(dirs.journal_folder())).map_err(unreadable)?;
     let _lock = dirs.lock().map_err(|error| match error {
-        LockError::Taken { .. } => format!(
-            "nothing is deleted: {}. Stop it first, or let it purge by itself: set autopurge.purgeInterval and send SIGHUP",
-            error.to_string().replacen("another server", "a server", 1)
+        LockError::Taken { directory, pid } => format!(
+            "nothing is deleted: a server{} is running on the data directory {}. Stop it first, or let it purge by \
+             itself: set autopurge.purgeInterval and send SIGHUP",
+            pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(),
+            directory.display()
         ),
         error => error.to_string(),
     })?;

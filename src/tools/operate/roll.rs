@@ -58,7 +58,7 @@ impl EnsembleClient {
     }
 
     /// The version of a member that is not a ringkeeper.
-    pub fn foreign_version(&self, id: ServerId) -> Option<String> {
+    pub fn apache_version(&self, id: ServerId) -> Option<String> {
         let versions = self.versions.lock().expect("no holder panics");
         let (product, number) = release(versions.get(&id)?);
         (product == APACHE).then(|| number.to_owned())

@@ -1,6 +1,6 @@
 //! The next step from the members that are to the members that are wanted. Pure.
 //!
-//! Each step is taken from a new roll call, so a command that was cut short goes on where it was. A new server gets its
+//! Each step is taken from a new roll call, so an interrupted command goes on where it was. A new server gets its
 //! vote only when it is in step, and no step leads to members without a quorum.
 
 use ringkeeper_client::roll::{Answer, Roll};

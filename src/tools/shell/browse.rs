@@ -346,7 +346,7 @@ pub fn grep(shell: &Shell, args: &Grep) -> Outcome {
                 // A value is often one very long line.
                 let from = line.floor_char_boundary(found.start().saturating_sub(40));
                 let before = format!(": {}{}", if from > 0 { "…" } else { "" }, &line[from..found.start()]);
-                let after = text::cut(&line[found.end()..], 60);
+                let after = text::shorten(&line[found.end()..], 60);
                 let parts = [
                     (Style::Cyan, &*visit.path),
                     (Style::Normal, &before),

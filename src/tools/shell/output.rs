@@ -95,7 +95,7 @@ impl Cell {
             Cell::Size(bytes) => text::size(*bytes),
             Cell::Time(WallMs(0)) => Cell::None.plain(),
             Cell::Time(time) => text::ago(*time),
-            Cell::Data(_) => text::cut(&self.plain(), 48),
+            Cell::Data(_) => text::shorten(&self.plain(), 48),
             _ => self.plain(),
         }
     }

@@ -29,7 +29,7 @@ pub fn as_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// As much as fits into `width` columns, and an ellipsis if there is more.
-pub fn cut(text: &str, width: usize) -> String {
+pub fn shorten(text: &str, width: usize) -> String {
     let mut used = 0;
     let beyond = text.find(|c: char| {
         used += c.width().unwrap_or(0);

@@ -259,7 +259,7 @@ fn draw(out: Output, views: Vec<(View, Rows)>) -> Outcome {
                 if view == View::Clients {
                     items.truncate(height.saturating_sub(lines.len() + 2) / (count - at));
                 }
-                // Above the table, which the screen may cut off.
+                // Above the table, which may not fit the screen.
                 lines.extend(gaps.iter().map(|gap| out.paint(Style::Yellow, &text::sanitize(gap, ""))));
                 lines.extend(out.render_table(view.keys(), &items));
             }

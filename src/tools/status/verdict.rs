@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
@@ -304,7 +305,7 @@ fn of_member(server: &Server, roll: Option<&Roll>, has_quorum: bool, found: &mut
             ),
             "Name the client ports of all members in --server.",
         ),
-        Answer::Silent(why) if server.srvr.text.is_empty() && why.contains("certificate") => (
+        Answer::Silent(why) if server.srvr.text.is_empty() && why.contains(CERTIFICATE) => (
             format!("is unreachable: {why}"),
             "The server is running. Correct its ssl.* stores, or those of this command. More: `ringkeeper help tls`",
         ),

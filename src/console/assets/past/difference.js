@@ -79,8 +79,8 @@ export function Difference({ before, after }) {
     const [old, next] = textsOf(values).map(it => (it ? it.split('\n') : []));
     const lines = compare(old, next);
     const sizes = [before, after].flatMap((it, at) => (it ? [it.value === null ? 'null' : bytes(values[at].length)] : []));
-    const isCut = values.some(it => it.length > HEX_BYTES_MAX) && values.some(it => toText(it) === null);
-    return { title: `Value: ${sizes.join(', then ')}${isCut ? `. Only the first ${bytes(HEX_BYTES_MAX)} are compared` : ''}`, lines };
+    const isTruncated = values.some(it => it.length > HEX_BYTES_MAX) && values.some(it => toText(it) === null);
+    return { title: `Value: ${sizes.join(', then ')}${isTruncated ? `. Only the first ${bytes(HEX_BYTES_MAX)} are compared` : ''}`, lines };
   }, [before, after]);
   const acl = compare(aclLines(before), aclLines(after));
   const hasAcl = acl.some(it => it[0] !== ' ');

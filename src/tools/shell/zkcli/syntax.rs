@@ -1,4 +1,4 @@
-//! How zkCli cuts a line into words, and words into options and arguments.
+//! How zkCli splits a line into words, and words into options and arguments.
 
 use ringkeeper_client::ANY_VERSION;
 

@@ -1,0 +1,14 @@
+//! Parts of messages that a command recognizes. The writer and the reader share each one.
+
+// Sent over HTTP. Servers of 0.3.0 give other failures the same status, and its commands look for these words: keep them.
+pub const NO_LEADER: &str = "has no leader";
+pub const ASK_THE_LEADER: &str = "leads: ask that one";
+pub const RATE_LIMITED: &str = "Try again in";
+pub const SWITCHED_OFF: &str = "switched off";
+pub const NOT_RESTORED: &str = "Nothing was changed";
+
+// Written by this crate. The released `Error` and `Stream` give a cause only as a string.
+pub const ACCESS_DENIED: &str = "access denied";
+pub const NEEDS_RINGKEEPER: &str = "this needs a ringkeeper server";
+pub const TLS_FAILED: &str = "TLS with";
+pub const WANTS_TLS: &str = "wants TLS";
