@@ -83,7 +83,7 @@ fn an_epoch_on_the_disk_before_its_history_is_noticed() {
 }
 
 #[test]
-fn a_history_that_was_cut_off_and_stays_is_noticed() {
+fn a_history_that_was_truncated_and_stays_is_noticed() {
     seeds::notice(run, Sabotage::KeepsTruncated, &[24, 27, 31, 33]);
 }
 

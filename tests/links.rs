@@ -11,8 +11,8 @@ fn pages(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
-        let is_foreign = ["target", "node_modules"].contains(&&*name) || name.starts_with('.') && name != ".github";
-        if entry.file_type().unwrap().is_dir() && !is_foreign {
+        let is_skipped = ["target", "node_modules"].contains(&&*name) || name.starts_with('.') && name != ".github";
+        if entry.file_type().unwrap().is_dir() && !is_skipped {
             found.extend(pages(&path));
         } else if name.ends_with(".md") {
             found.push(path);

@@ -1,4 +1,4 @@
-//! The journal after a bad night: cut, flipped, shuffled and shortened, it gives back every record that landed,
+//! The journal after a bad night: torn, flipped, shuffled and shortened, it gives back every record that landed,
 //! or says where it is damaged. Never silently less.
 
 use ringkeeper::base::{Instant, SessionId, WallMs, Xid, Zxid, limits};
@@ -157,23 +157,23 @@ fn what_landed_is_found_again() {
 }
 
 #[test]
-fn a_write_cut_at_any_byte_costs_only_itself() {
+fn a_write_torn_at_any_byte_costs_only_itself() {
     for blocks in 1..=3 {
         let mut bench = well_used();
         let landed = bench.records.clone();
         bench.append(BLOCK * blocks - 2000);
         let batch = bench.next_write().expect("something was appended");
         assert_eq!(batch.bytes.len(), blocks * BLOCK);
-        for cut in 0..=batch.bytes.len() {
+        for tear in 0..=batch.bytes.len() {
             let mut disk = bench.disk.clone();
             let mut torn = batch.clone();
             let file = &disk.segments[&batch.segment];
-            torn.bytes[cut..].copy_from_slice(&file[batch.offset as usize + cut..][..batch.bytes.len() - cut]);
+            torn.bytes[tear..].copy_from_slice(&file[batch.offset as usize + tear..][..batch.bytes.len() - tear]);
             disk.write(&torn);
             let (position, records) = disk.recover(Zxid::ZERO).unwrap();
             let complete = torn.bytes == batch.bytes;
-            assert_eq!(records, if complete { &bench.records[..] } else { &landed[..] }, "cut at {cut}");
-            assert!(complete || position.torn.is_some() || cut < 80, "cut at {cut} goes unmentioned");
+            assert_eq!(records, if complete { &bench.records[..] } else { &landed[..] }, "torn at {tear}");
+            assert!(complete || position.torn.is_some() || tear < 80, "torn at {tear} goes unmentioned");
         }
     }
 }

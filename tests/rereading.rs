@@ -40,7 +40,7 @@ fn ensemble() -> Vec<(Server, u16)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_answers_while_it_waits_for_the_state_before_a_cut() {
+async fn a_member_answers_while_it_waits_for_the_state_before_a_truncation() {
     const LOST: &str = "/only-the-leader-has-it";
     let mut members = ensemble();
     let [(old, admin), others @ ..] = &mut members[..] else { unreachable!("there are three") };

@@ -1,9 +1,9 @@
 //! A simulated disk. It knows which bytes are written and which are synced, and decides which unsynced bytes survive a
-//! power cut.
+//! power failure.
 //!
 //! There is only one write of a batch at a time, as the replica promises. Until it is complete, any subset of its
-//! 512-byte sectors may survive a power cut; afterwards all of them do. Creating, renaming and deleting a file is
-//! durable when the operation ends; a cut before that leaves the old or the new state.
+//! 512-byte sectors may survive a power failure; afterwards all of them do. Creating, renaming and deleting a file is
+//! durable when the operation ends; a power failure before that leaves the old or the new state.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -72,7 +72,7 @@ pub enum Flip {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FileFault {
     Emptied,
-    Cut,
+    Truncated,
     Missing,
     Older,
 }
@@ -95,7 +95,7 @@ impl FileFault {
         let left = match self {
             FileFault::Emptied if rng.chance(300) => Some(vec![0; bytes.len()].into()),
             FileFault::Emptied => Some(Vec::new().into()),
-            FileFault::Cut => Some(bytes[..rng.index(bytes.len().max(1))].to_vec().into()),
+            FileFault::Truncated => Some(bytes[..rng.index(bytes.len().max(1))].to_vec().into()),
             FileFault::Missing => None,
             FileFault::Older => old.get(&name).or(old.values().next_back()).cloned(),
         };
@@ -202,7 +202,7 @@ impl Disk {
         Some(batch.through)
     }
 
-    /// As [`Disk::land`] as far as anybody can tell before the power is cut; for a disk that lies.
+    /// As [`Disk::land`] as far as anybody can tell before the power fails; for a disk that lies.
     pub fn land_in_cache(&mut self) -> Option<Zxid> {
         let batch = self.in_flight.pop_front()?;
         let through = batch.through;
@@ -240,7 +240,7 @@ impl Disk {
         head.map_or(0, |head| head.floor.0)
     }
 
-    /// Prepares a segment. A power cut during an earlier preparation may have left a file with this name. It is
+    /// Prepares a segment. A power failure during an earlier preparation may have left a file with this name. It is
     /// replaced.
     pub fn prepare(&mut self, preparing: Preparing) -> Result<(), Failure> {
         if self.last_batch.is_some_and(|(segment, _)| segment >= preparing.segment.0) {
@@ -316,8 +316,8 @@ impl Disk {
         Some(draft.zxid)
     }
 
-    /// Cuts the power. Returns a text about the operations that were interrupted.
-    pub fn cut(&mut self, rng: &mut Rng) -> String {
+    /// Simulates a power failure. Returns a text about the operations that were interrupted.
+    pub fn fail_power(&mut self, rng: &mut Rng) -> String {
         let mut report = Vec::new();
         // Now a lying disk shows: the batches survive only up to the point where the cache was written back. (There is
         // no hole in the middle. `flip` tests whether the server notices one.)

@@ -80,7 +80,7 @@ impl Link {
     }
 }
 
-/// Cuts a stream of bytes at random places: mostly not at all, sometimes into many pieces.
+/// Splits a stream of bytes at random places: mostly not at all, sometimes into many pieces.
 pub fn pieces(bytes: &[u8], rng: &mut Rng) -> Vec<Vec<u8>> {
     if bytes.len() < 2 || rng.chance(800) {
         return vec![bytes.to_vec()];

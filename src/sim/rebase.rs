@@ -1,4 +1,5 @@
-//! Power cuts while a lineage is replaced: at every effect and every answer of the disk. Then the server boots again.
+//! Power failures while a lineage is replaced: at every effect and every answer of the disk. Then the server boots
+//! again.
 //!
 //! After the boot there must be the old lineage with its last record, or the new one. The old one is right only if the
 //! new snapshot had not got its name. The new one must be there if the replica has reported it. And the server must be
@@ -46,8 +47,8 @@ struct Rig {
     batches: VecDeque<DiskNews>,
     /// Answers of the disk, in the order of the requests.
     background: VecDeque<DiskNews>,
-    /// Steps until the power is cut.
-    cut_at: Option<u32>,
+    /// Steps until the power fails.
+    fail_at: Option<u32>,
     steps: u32,
     rng: Rng,
     session: SessionId,
@@ -64,7 +65,7 @@ impl Rig {
             replica: booted.replica,
             batches: VecDeque::new(),
             background: VecDeque::new(),
-            cut_at: None,
+            fail_at: None,
             steps: 0,
             rng: Rng::new(1),
             session: SessionId::NONE,
@@ -76,7 +77,7 @@ impl Rig {
         rig
     }
 
-    /// Counts a step. False if the power is cut instead.
+    /// Counts a step. False if the power fails instead.
     fn count_step(&mut self) -> bool {
         let alive = self.is_alive();
         self.steps += u32::from(alive);
@@ -84,7 +85,7 @@ impl Rig {
     }
 
     fn is_alive(&self) -> bool {
-        self.cut_at.is_none_or(|cut_at| self.steps < cut_at)
+        self.fail_at.is_none_or(|fail_at| self.steps < fail_at)
     }
 
     fn carry_out(&mut self, out: Effects) {
@@ -263,18 +264,18 @@ fn lineage_with(name: &'static str, count: usize, large: &[usize]) -> Rig {
     rig
 }
 
-fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended: usize) {
+fn fail_power_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended: usize) {
     let old = before.on_disk();
     let (mut olds, mut news, mut halves) = (0, 0, 0);
-    for cut_at in 0.. {
+    for fail_at in 0.. {
         let mut whole = true;
         for seed in 0..3 {
             let mut rig = Rig::on(before.disk.clone(), "behind");
-            rig.rng = Rng::new(u64::from(cut_at) << 8 | seed);
+            rig.rng = Rng::new(u64::from(fail_at) << 8 | seed);
             rig.run_until_idle();
             rig.session = before.session;
             rig.steps = 0;
-            rig.cut_at = Some(cut_at);
+            rig.fail_at = Some(fail_at);
             let new = state();
             let mut allowed = vec![recovered(&new)];
             let sessions = allowed[0].2.clone();
@@ -296,15 +297,15 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
             let done = rig.is_alive();
             whole &= done;
             let must_be_new = rig.replica.rebase_is_durable() && rig.steps > 0;
-            let report = rig.disk.cut(&mut rig.rng);
+            let report = rig.disk.fail_power(&mut rig.rng);
             let found = recovered_from(&rig.disk)
-                .unwrap_or_else(|why| panic!("{what}, cut at {cut_at}/{seed} ({report}): {why}"));
+                .unwrap_or_else(|why| panic!("{what}, failure at {fail_at}/{seed} ({report}): {why}"));
             let is_new = allowed.contains(&found);
             assert!(
                 is_new || found == old,
-                "{what}, cut at {cut_at}/{seed}: neither old nor new ({report}): {found:?}"
+                "{what}, failure at {fail_at}/{seed}: neither old nor new ({report}): {found:?}"
             );
-            assert!(is_new || !must_be_new, "{what}, cut at {cut_at}/{seed}: durable, but gone ({report})");
+            assert!(is_new || !must_be_new, "{what}, failure at {fail_at}/{seed}: durable, but gone ({report})");
             assert!(!done || found == *allowed.last().unwrap(), "{what}: all of it was done");
             news += u32::from(is_new && found != old);
             olds += u32::from(found == old);
@@ -318,9 +319,9 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
             again.run_until_idle();
             let (zxid, digest) = (again.on_disk().0, again.replica.tree().digest());
             assert!(zxid > found.0);
-            again.disk.cut(&mut rig.rng);
+            again.disk.fail_power(&mut rig.rng);
             let last = again.on_disk();
-            assert_eq!((last.0, last.1), (zxid, digest), "{what}, cut at {cut_at}/{seed}: the second boot");
+            assert_eq!((last.0, last.1), (zxid, digest), "{what}, failure at {fail_at}/{seed}: the second boot");
         }
         if whole {
             break;
@@ -330,20 +331,20 @@ fn cut_everywhere(before: &Rig, what: &str, state: impl Fn() -> State, appended:
 }
 
 #[test]
-fn a_cut_tail_stays_cut_or_was_never_cut() {
+fn a_truncation_is_durable_or_never_happened() {
     let before = lineage_with("old", 12, &[3, 5, 7]);
     assert!(before.replica.tree().get("/old-7").is_some() && before.disk.segment_ids().len() > 1);
-    cut_everywhere(&before, "TRUNC", || before.state_at(4), 0);
-    cut_everywhere(&before, "TRUNC and more", || before.state_at(5), 3);
+    fail_power_everywhere(&before, "TRUNC", || before.state_at(4), 0);
+    fail_power_everywhere(&before, "TRUNC and more", || before.state_at(5), 3);
 }
 
 #[test]
 fn another_lineage_comes_whole_or_not_at_all() {
     let before = lineage("old", 9);
     let longer = lineage("other", 16);
-    cut_everywhere(&before, "SNAP of a later zxid", || longer.state_at(17), 2);
-    cut_everywhere(&before, "SNAP of an earlier zxid", || longer.state_at(4), 2);
-    cut_everywhere(&before, "SNAP of the same zxid", || longer.state_at(10), 0);
+    fail_power_everywhere(&before, "SNAP of a later zxid", || longer.state_at(17), 2);
+    fail_power_everywhere(&before, "SNAP of an earlier zxid", || longer.state_at(4), 2);
+    fail_power_everywhere(&before, "SNAP of the same zxid", || longer.state_at(10), 0);
 }
 
 #[test]
@@ -355,7 +356,7 @@ fn lineages_replaced_one_after_another_keep_their_order() {
         before.run_until_idle();
         assert_eq!(before.on_disk(), recovered(&longer.state_at(zxid)));
     }
-    cut_everywhere(&before, "the fourth", || longer.state_at(8), 1);
+    fail_power_everywhere(&before, "the fourth", || longer.state_at(8), 1);
 }
 
 #[test]

@@ -35,7 +35,7 @@ pub enum Plan {
         zxid: Zxid,
         after: Zxid,
     },
-    /// The learner cuts everything above `to`. Then the records above `to` follow as for `Diff`.
+    /// The learner truncates everything above `to`. Then the records above `to` follow as for `Diff`.
     Trunc {
         to: Zxid,
     },
@@ -161,8 +161,8 @@ impl CommittedLog {
         }
     }
 
-    /// Where a learner's lineage leaves this one, if it ends with proposals that a later epoch has dropped. A ringkeeper
-    /// can be told to cut there: if it lacks that transaction, it asks for a snapshot.
+    /// Where a learner's lineage leaves this one, if it ends with proposals that a later epoch has dropped. A
+    /// ringkeeper can be told to truncate there: if it lacks that transaction, it asks for a snapshot.
     pub fn fork_of(&self, peer: Zxid) -> Option<Zxid> {
         let mut seams = self.seams.iter().copied().chain([(self.last, Zxid(i64::MAX))]);
         let (before, _) = seams.find(|(before, after)| *before < peer && peer < *after)?;
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn no_learner_is_told_to_cut_at_the_beginning_of_an_epoch() {
+    fn no_learner_is_told_to_truncated_at_the_beginning_of_an_epoch() {
         let committed_log = CommittedLog::new(Zxid::begin_of(3), 500);
         assert_eq!(committed_log.plan(Zxid(0x3_0000_0010), false), Plan::Snap);
     }

@@ -59,7 +59,7 @@ fn make_packets(rng: &mut Generator) -> Vec<u8> {
     let packets: Vec<Packet> = (0..1 + rng.below(4)).map(|_| packet(rng)).collect();
     let mut bytes = Vec::new();
     packets.iter().for_each(|packet| packet.encode(&mut bytes));
-    let (found, used, _) = cut_all(&bytes);
+    let (found, used, _) = split_all(&bytes);
     assert!((found, used) == (packets, bytes.len()), "{bytes:02x?}");
     if rng.one_in(2) {
         rng.mutate(&mut bytes, 4);
@@ -67,7 +67,7 @@ fn make_packets(rng: &mut Generator) -> Vec<u8> {
     join(&[rng.bytes(20), bytes])
 }
 
-fn cut_all(bytes: &[u8]) -> (Vec<Packet>, usize, bool) {
+fn split_all(bytes: &[u8]) -> (Vec<Packet>, usize, bool) {
     let (mut found, mut at) = (Vec::new(), 0);
     loop {
         match peer_stream::cut(&bytes[at..], FIELD_BYTES_MAX) {
@@ -84,7 +84,7 @@ fn cut_all(bytes: &[u8]) -> (Vec<Packet>, usize, bool) {
 fn run_packets(input: &[u8]) {
     let parts = split(input);
     let [pieces, bytes] = parts[..] else { return };
-    let (expected, end, is_good) = cut_all(bytes);
+    let (expected, end, is_good) = split_all(bytes);
     // In pieces: the same packets, no fault before its time.
     let (mut found, mut at, mut seen, mut sizes) =
         (Vec::new(), 0, 0, pieces.iter().map(|size| 1 + *size as usize % 13));

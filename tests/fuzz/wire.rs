@@ -216,7 +216,7 @@ fn make_frames(rng: &mut Generator) -> Vec<u8> {
     join(&[(limit as u32).to_be_bytes().to_vec(), rng.bytes(40), stream])
 }
 
-/// Cutting what has arrived so far must come to the same frames as cutting all of it at once, and to those that
+/// Splitting what has arrived so far must come to the same frames as splitting all of it at once, and to those that
 /// the length words tell of.
 fn run_frames(input: &[u8]) {
     let parts = split(input);

@@ -22,7 +22,7 @@ pub struct Booted {
     pub effects: Effects,
     /// Transactions replayed behind the snapshot.
     pub replayed: u64,
-    /// Where a write that was never acknowledged was cut off.
+    /// Where a write that was never acknowledged was truncated.
     pub torn: Option<(SegmentId, u64)>,
     /// With [`Settings::heal_from_peers`]: why the data cannot be read, or trusted. The replica is empty, writes
     /// nothing, and does not vote with this "history" until a leader has given it one; then the unreadable files are

@@ -10,7 +10,7 @@ use super::core::Core;
 use super::member::Turn;
 use super::{Effects, Replica};
 
-/// What has become of the operator's wish.
+/// The outcome of a request to end a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
     /// The end is proposed, or the leader is asked for it. See [`Replica::has_session_ended`].
@@ -19,7 +19,7 @@ pub enum Ending {
     Local,
     /// No session of the ensemble has this id, and no local one of this member.
     Unknown,
-    /// There is no leader, or an epoch or a restore is under way.
+    /// There is no leader, or an epoch change or a restore is under way.
     NotNow,
 }
 
@@ -41,7 +41,7 @@ impl Replica {
         }
     }
 
-    /// Whether the ensemble has this session, with all proposals. `None`: this server has no leader.
+    /// Whether the session exists, counting uncommitted proposals. `None`: this server has no leader.
     pub fn has_session(&self, session: SessionId) -> Option<bool> {
         self.is_serving().then(|| self.core.sessions.table.contains(session))
     }
@@ -62,7 +62,7 @@ impl Core {
         }
     }
 
-    /// Ends a session for somebody who is not on its connection to this server. That connection is closed.
+    /// Ends a session at the request of someone other than its local connection, and closes that connection.
     pub fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
         self.end_session(session, cxid, AnswerKind::Hangup, now);
         self.writers.on_ordered(session, self.zxids.proposed, ids, &self.settings.rules.auth);

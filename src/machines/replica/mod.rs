@@ -32,7 +32,7 @@ pub mod testing;
 mod tests;
 mod writers;
 
-pub use self::core::cut::{RewindOrder, Rewound};
+pub use self::core::truncation::{RewindOrder, Rewound};
 use core::Core;
 pub use core::{RecoveryPoints, StartTimes, TreeLimit};
 pub use restored_epoch::{prepared_zxid, restored_epoch};

@@ -1,4 +1,4 @@
-//! For tests: a disk in memory, and the steps in which a lineage is replaced, so that the power can be cut between them.
+//! For tests: a disk in memory, and the steps in which a lineage is replaced, so that the power can fail between them.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};

@@ -62,7 +62,7 @@ impl Burst {
 
 /// The plain read at the front of `bytes`, with its frame's payload.
 #[inline(always)]
-fn cut(bytes: &[u8], payload_bytes_max: usize) -> Option<(PlainRead<'_>, &[u8])> {
+fn split_read(bytes: &[u8], payload_bytes_max: usize) -> Option<(PlainRead<'_>, &[u8])> {
     let (payload, _) = frame::cut(bytes, payload_bytes_max).ok()??;
     Some((PlainRead::decode(payload)?, payload))
 }
@@ -112,11 +112,13 @@ impl ReadHandler<'_> {
         let Committed { tree, applied, .. } = self.committed;
         let settings = self.settings;
         let metrics = &mut self.counters.metrics;
-        let (Some(c), Some((first, _))) = (conns.get_mut(conn), cut(bytes, bytes_max)) else { return (0, 0, None) };
+        let (Some(c), Some((first, _))) = (conns.get_mut(conn), split_read(bytes, bytes_max)) else {
+            return (0, 0, None);
+        };
         let view = View { tree, rules: &settings.auth, ids: &c.ids };
         let (mut burst, mut rest) = (Burst::new(first.op, now.mono, *applied), bytes);
         let is_throttled = outstanding.is_throttled();
-        while let Some((read, payload)) = cut(rest, bytes_max)
+        while let Some((read, payload)) = split_read(rest, bytes_max)
             && read.op == first.op
             && c.output.len() < limits::CONN_OUTPUT_PAUSE_BYTES
             && !(is_throttled || budget.is_visit_over())
@@ -146,7 +148,7 @@ impl ReadHandler<'_> {
         let metrics = &mut self.counters.metrics;
         let Some(c) = conns.get_mut(conn) else { return (0, 0, None) };
         let (mut count, mut rest) = (0, bytes);
-        while let Some((read, payload)) = cut(rest, bytes_max)
+        while let Some((read, payload)) = split_read(rest, bytes_max)
             && c.queue.has_room(budget.queue_cost_max())
             && !(outstanding.is_throttled() || budget.is_visit_over())
             && let Some((slot, node)) = tree.get_prefetched(read.path)

@@ -17,7 +17,7 @@ use super::liveness::needs_lease_check;
 use super::queue::{Form, Pending, Submitted};
 use super::{Effects, Shard, budget};
 
-/// Bodies of requests are cut from pieces of memory of this size.
+/// Bodies of requests are split from pieces of memory of this size.
 const ARENA_BYTES: usize = 64 * 1024;
 
 /// Fewer bytes than this are hardly more than one request.
@@ -86,7 +86,7 @@ impl Shard {
                 break;
             }
             let (payload, used) = match frame::cut(&bytes[at..], self.settings.frame_bytes_max) {
-                Ok(Some(cut)) => cut,
+                Ok(Some(split)) => split,
                 Ok(None) => {
                     self.on_incomplete_frame(conn, &bytes[at..], now, out);
                     break;

@@ -219,7 +219,7 @@ impl Shard {
             ToShard::Opened { conn, timeout_ms } => self.clients.on_opened(conn, timeout_ms),
             ToShard::MovePending(conn) => self.on_move_pending(conn),
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
-            // Clients have stayed through a cut of the lineage, so the new tree is equal to the old one.
+            // Clients have stayed through a truncation of the lineage, so the new tree is equal to the old one.
             ToShard::Reset(past) if self.gate.service == Service::Everybody && past.zxid == self.committed.applied => {
                 self.committed.swap_tree(&mut self.clients, past.tree)
             }

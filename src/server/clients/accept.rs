@@ -227,7 +227,7 @@ impl Acceptor {
         if let Err(error) =
             listeners.iter().try_for_each(|(listener, _)| poller.register(listener, token, Interest::Read))
         {
-            tracing::error!(code = "RK7001", %error, "cannot watch the new port for clients; restart this server");
+            tracing::error!(code = "RK7001", %error, "cannot poll the new client port; restart this server");
         }
         self.listeners.retain(|(_, tls_mode)| *tls_mode == TlsMode::Tls);
         self.listeners.extend(listeners);

@@ -143,9 +143,9 @@ impl Conn {
     fn drop_sent(&mut self, output: &mut Vec<u8>) {
         if self.sent >= output.len() {
             output.clear();
-            output.shrink_to(CUT_BYTES);
+            output.shrink_to(COMPACT_BYTES);
             self.sent = 0;
-        } else if self.sent >= CUT_BYTES && self.sent * 2 >= output.len() {
+        } else if self.sent >= COMPACT_BYTES && self.sent * 2 >= output.len() {
             output.drain(..self.sent);
             self.sent = 0;
         }
@@ -178,7 +178,7 @@ const EVENT_SENDS_PER_TURN: usize = 128;
 const SMALL_BYTES: usize = 16 * 1024;
 
 /// Sent bytes are removed from the front of an output when they are at least this many, and half of the output.
-const CUT_BYTES: usize = 64 * 1024;
+const COMPACT_BYTES: usize = 64 * 1024;
 
 // Ten thousand idle sessions must stay cheap.
 const _: () = assert!(size_of::<Option<Conn>>() <= 64);
@@ -260,7 +260,7 @@ impl ClientSockets {
             machine.allow_lending(id);
         }
         if let Err(error) = registered {
-            tracing::warn!(code = "RK4002", %peer, %error, "cannot watch a new connection; closing it");
+            tracing::warn!(code = "RK4002", %peer, %error, "cannot accept a connection: its socket cannot be polled");
             self.hang_up(id, engine, machine, out);
         } else if is_refused {
             self.hang_up(id, engine, machine, out);
@@ -314,7 +314,8 @@ impl ClientSockets {
                 self.handshakes.pacing.on_given_up();
             }
             if conn.ended && !machine.wants_input(id) {
-                // The shard would not read as far as the end. Without a quorum, it must not resubmit the client's writes.
+                // The shard would not read as far as the end. Without a quorum, it must not resubmit the client's
+                // writes.
                 if conn.broken || machine.waits_for_quorum(id, now) {
                     self.hang_up(id, engine, machine, out);
                 } else {

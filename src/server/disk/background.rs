@@ -183,7 +183,12 @@ fn inode(path: &Path) -> Option<u64> {
 
 fn delete(path: PathBuf) {
     if let Err(error) = std::fs::remove_file(&path) {
-        tracing::warn!(code = "RK2106", file = %path.display(), %error, "cannot delete a file that is no longer needed");
+        tracing::warn!(
+            code = "RK2106",
+            file = %path.display(),
+            %error,
+            "cannot delete a file that is no longer needed"
+        );
     }
 }
 
@@ -191,7 +196,11 @@ fn set_aside(path: PathBuf) {
     let file = path.display();
     match std::fs::rename(&path, DataDirs::set_aside(&path)) {
         Ok(()) => {
-            tracing::warn!(code = "RK2108", %file, "renamed to *.damaged: delete it when it is not needed any more")
+            tracing::warn!(
+                code = "RK2108",
+                %file,
+                "a damaged file was set aside as *.damaged; check the disk, then delete the file"
+            )
         }
         Err(error) => tracing::warn!(code = "RK2106", %file, %error, "cannot rename a file that is no longer needed"),
     }

@@ -1,6 +1,6 @@
 //! Writes a member's lists of servers into its configuration (disk formats 6), and the members' key beside them.
 //!
-//! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power cut
+//! The dynamic file comes first, then zoo.cfg points to it, and the file of the next list is last. So a power failure
 //! between two of them leaves a server that asks for one quorum too many, never for one too few.
 
 use std::fs::{self, File};
@@ -29,7 +29,12 @@ pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
     let key = fs::read_to_string(&path).and_then(|text| card::key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
     key.inspect_err(|error| {
         if error.kind() != io::ErrorKind::NotFound {
-            tracing::warn!(code = "RK3009", %error, "cannot read {}; the leader gives the key again", path.display());
+            tracing::warn!(
+                code = "RK3009",
+                %error,
+                "cannot read {}; the leader will resend the membership key",
+                path.display()
+            );
         }
     })
     .ok()

@@ -2,8 +2,8 @@
 //!
 //! Names and content (a decimal number without a newline) are Apache's (quorum protocol, AtomicFileOutputStream). A
 //! file is written under `<name>.tmp`, synced and renamed. Here the directory is synced, too, so that an accepted epoch
-//! survives a power cut. All this does not depend on `forceSync`: a member that forgets an epoch it has accepted can
-//! damage the data of others.
+//! survives a power failure. All this does not depend on `forceSync`: a member that forgets an epoch it has accepted
+//! can damage the data of others.
 //!
 //! They have a thread of their own, so that a write does not wait for other work on the disk.
 

@@ -68,9 +68,9 @@ impl OpenSegment {
     fn loss(&self, dirs: &DataDirs) -> Option<String> {
         let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let path = dirs.segment_path(opened.segment);
-        let is_cut = || opened.file.metadata().is_ok_and(|now| now.len() < opened.bytes);
-        let loss =
-            name_change(&opened.file, &path).or_else(|| is_cut().then(|| format!("{} was cut short", path.display())));
+        let is_truncated = || opened.file.metadata().is_ok_and(|now| now.len() < opened.bytes);
+        let loss = name_change(&opened.file, &path)
+            .or_else(|| is_truncated().then(|| format!("{} was truncated", path.display())));
         // Asked last: the server gives a segment up before it touches the file.
         loss.filter(|_| self.current.load(SeqCst) == opened.segment.0)
     }

@@ -54,7 +54,11 @@ impl DataDirs {
             match fs::read(&path).map(|text| parse(&String::from_utf8_lossy(&text))) {
                 Ok(Some(value)) => found.push(value),
                 Ok(None) => {
-                    tracing::warn!(code = "RK2109", file = %path.display(), "a file is damaged, and is left out")
+                    tracing::warn!(
+                        code = "RK2109",
+                        file = %path.display(),
+                        "a progress marker or identity file is damaged, and is ignored"
+                    )
                 }
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err((path, error)),

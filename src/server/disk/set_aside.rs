@@ -61,7 +61,7 @@ pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
         Ok(()) => tracing::warn!(
             code = "RK2008",
             folder = %folder.display(),
-            "the data is replaced by another history: the old one is kept while there is room"
+            "the data was replaced; the old data is set aside while there is free space"
         ),
         Err(error) => {
             let error = error_with_advice(&error);

@@ -91,7 +91,7 @@ impl WriterLog {
         bounds: impl Fn() -> Option<Bounds> + Send + 'static,
     ) -> io::Result<Arc<WriterLog>> {
         let log = Arc::new(WriterLog::default());
-        let (own, files) = (log.clone(), Files { folder, cut: Some(last), open: None });
+        let (own, files) = (log.clone(), Files { folder, truncate_to: Some(last), open: None });
         thread::Builder::new().name("writer-notes".to_owned()).spawn(move || own.write_all(files, bounds))?;
         Ok(log)
     }
@@ -152,7 +152,12 @@ impl WriterLog {
             if let Err(error) = &done {
                 files.open = None;
                 if errors.allow(clock::now().mono).is_some() {
-                    tracing::warn!(code = "RK4030", folder = %files.folder.display(), %error, "it cannot be noted who makes changes");
+                    tracing::warn!(
+                        code = "RK4030",
+                        folder = %files.folder.display(),
+                        %error,
+                        "the authors of changes cannot be recorded"
+                    );
                 }
             }
             let mut queue = self.lock();
@@ -182,8 +187,8 @@ fn list(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
 
 struct Files {
     folder: PathBuf,
-    /// The [`Record::Cut`] of this start, until a file has it.
-    cut: Option<Zxid>,
+    /// The [`Record::Truncate`] of this start, until a file has it.
+    truncate_to: Option<Zxid>,
     open: Option<OpenFile>,
 }
 
@@ -237,9 +242,9 @@ impl Files {
         let file = private().create_new(true).open(&path)?;
         let open = self.open.insert(OpenFile { file, path, since: Instant::now(), length: 0, is_marked: false });
         let mut head = HEADER.to_vec();
-        self.cut.into_iter().for_each(|last| Record::Cut(last).put(&mut head));
+        self.truncate_to.into_iter().for_each(|last| Record::Truncate(last).put(&mut head));
         open.append(&head)?;
-        self.cut = None;
+        self.truncate_to = None;
         Ok(())
     }
 
@@ -302,7 +307,7 @@ mod tests {
     }
 
     fn files(folder: &Path, last: i64) -> Files {
-        Files { folder: folder.to_owned(), cut: Some(Zxid(last)), open: None }
+        Files { folder: folder.to_owned(), truncate_to: Some(Zxid(last)), open: None }
     }
 
     /// For the zxids 1 to 6: the last digit of the address, or `-`.
@@ -316,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_grows_by_notes_only_and_a_start_cuts_what_is_gone() {
+    fn a_file_grows_by_notes_only_and_a_start_truncates_what_is_gone() {
         let folder = tempfile::tempdir().unwrap();
         let (mut first, mut notes) = (files(folder.path(), 0), recorder(0));
         let lengths = [(1, 1), (2, 1), (3, 1), (4, 2), (5, 2)].map(|(zxid, host)| {

@@ -228,7 +228,12 @@ impl Peers {
         if let Err(error) = poller.register(&stream, token(serial), Interest::ReadWrite) {
             self.owners.remove(&serial);
             self.note_failure(id, error_text(&error));
-            return tracing::warn!(code = "RK3004", %to, %error, "cannot watch a connection to a member");
+            return tracing::warn!(
+                code = "RK3004",
+                %to,
+                %error,
+                "a connection to a member was dropped: its socket cannot be polled"
+            );
         }
         let dial = dialling(&mut self.links, id).expect("looked up above");
         dial.attempts.push((serial, stream, to));

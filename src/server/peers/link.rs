@@ -62,7 +62,7 @@ impl Output {
     }
 
     /// Takes bytes off the front, as many as lie together but no more than `max`. `None`: nothing waits, or `max` is 0.
-    pub fn cut(&mut self, max: usize) -> Option<Bytes> {
+    pub fn split_front(&mut self, max: usize) -> Option<Bytes> {
         self.end_tail();
         let front = self.pieces.front_mut().filter(|_| max > 0)?;
         let bytes = front.split_to(front.len().min(max));

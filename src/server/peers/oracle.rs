@@ -30,7 +30,12 @@ fn says_yes(path: &Path) -> bool {
     match File::open(path).and_then(|mut file| file.read_exact(&mut first)) {
         Ok(()) => first[0] == b'1',
         Err(error) => {
-            tracing::warn!(code = "RK3107", path = %path.display(), %error, "the oracle cannot be read (oraclePath), which means no");
+            tracing::warn!(
+                code = "RK3107",
+                path = %path.display(),
+                %error,
+                "the quorum oracle cannot be read (oraclePath): this member cannot continue alone"
+            );
             false
         }
     }

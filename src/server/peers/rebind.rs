@@ -243,16 +243,26 @@ fn keep_following(
             match follow(&own, is_new) {
                 Ok(()) => {
                     if std::mem::take(&mut is_new) {
-                        tracing::info!(line = own.to_text(), "listening where the new list of servers says");
+                        tracing::info!(line = own.to_text(), "listening on the address in the new member list");
                     }
                     failures = 0;
                 }
                 Err(error) => {
                     failures = failures.wrapping_add(1);
                     if is_new && failures % (10 * ATTEMPTS_UNLOGGED) == ATTEMPTS_UNLOGGED {
-                        tracing::error!(code = "RK7001", %error, line = own.to_text(), "cannot bind the new address; retrying");
+                        tracing::error!(
+                            code = "RK7001",
+                            %error,
+                            line = own.to_text(),
+                            "cannot bind the new address; retrying"
+                        );
                     } else if !is_new && failures % LOOKUPS_LOGGED_EVERY == 2 {
-                        tracing::warn!(code = "RK3010", %error, line = own.to_text(), "cannot listen where this server's own name points now; staying where it was");
+                        tracing::warn!(
+                            code = "RK3010",
+                            %error,
+                            line = own.to_text(),
+                            "cannot listen on the new address of this member's host name; keeping the old address"
+                        );
                     }
                 }
             }
@@ -307,7 +317,11 @@ impl Peers {
             self.owners.extend(listener.serial.map(|serial| (serial, TokenOwner::Listener(index))));
         }
         if let Err(error) = self.register(poller) {
-            tracing::error!(code = "RK7001", %error, "cannot watch the new ports for members; restart this server");
+            tracing::error!(
+                code = "RK7001",
+                %error,
+                "cannot poll the new quorum and election ports; restart this server"
+            );
         }
     }
 }

@@ -237,7 +237,7 @@ pub fn pattern(len: usize) -> Vec<u8> {
 }
 
 #[test]
-fn bytes_arrive_whole_and_in_order_however_they_are_cut() {
+fn bytes_arrive_whole_and_in_order_however_they_are_split() {
     let (mut a, mut b) = connected();
     b.machine.echoes = true;
     let text = pattern(3_000_000);
@@ -394,7 +394,7 @@ fn a_dial_ends_at_its_timeout_and_a_slow_name_holds_up_no_other() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_is_cut_off_at_the_bound() {
+fn a_peer_that_does_not_read_is_disconnected_at_the_bound() {
     let (mut a, mut b) = connected();
     let megabyte = Bytes::from(vec![7; 1 << 20]);
     let all = limits::PEER_OUTPUT_MAX_BYTES >> 20;

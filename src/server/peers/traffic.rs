@@ -213,7 +213,7 @@ impl Peers {
         self.mark_dirty(id); // It may have been empty all along.
     }
 
-    /// More waits than may: sends what goes, and cuts the link off if that is not enough.
+    /// The send queue is over its limit: sends what the socket takes, and closes the link if that is not enough.
     fn enforce_output_limit(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if let LinkState::Open(conn) = &mut link.state {
@@ -229,7 +229,7 @@ impl Peers {
             tracing::warn!(
                 code = "RK3005",
                 bytes = link.output.cost(),
-                "a member does not read what it is sent; cutting it off"
+                "a member is not reading from its connection; disconnecting it"
             );
             if let LinkState::Open(conn) = &link.state {
                 abort(&conn.transport.stream);

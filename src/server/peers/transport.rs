@@ -104,7 +104,7 @@ impl Records {
             self.sent = 0;
             self.session.flush(&mut self.waiting);
             let mut room = PACKED_BYTES;
-            while let Some(piece) = output.cut(room) {
+            while let Some(piece) = output.split_front(room) {
                 room -= piece.len();
                 if !self.session.put(&piece, &mut self.waiting) {
                     return Sent::Failed;

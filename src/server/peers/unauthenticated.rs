@@ -103,12 +103,20 @@ impl Peers {
         match shown {
             Shown::NotYet => {}
             Shown::Hosts(hosts) if hosts.contains(&card::address_entry(from.ip())) => {
-                tracing::info!(%from, hosts = hosts.join(","), "a server at a new address has the members' key: it is let in");
+                tracing::info!(
+                    %from,
+                    hosts = hosts.join(","),
+                    "accepted a server at a new address: it has the membership key"
+                );
                 self.allowlist.admit_at(hosts, from.ip());
                 self.drop_unauthenticated(link, now);
             }
             Shown::Hosts(hosts) if !self.allowlist.knows_all(&hosts) => {
-                tracing::info!(%from, hosts = hosts.join(","), "a server that is not in this one's list has the members' key: it is let in");
+                tracing::info!(
+                    %from,
+                    hosts = hosts.join(","),
+                    "accepted an unlisted server: it has the membership key"
+                );
                 self.allowlist.admit(hosts);
                 self.drop_unauthenticated(link, now);
             }

@@ -302,7 +302,7 @@ fn boot(
         tracing::info!(
             segment = segment.file_name(),
             offset,
-            "an unfinished write at the journal's end was cut off; nothing in it was acknowledged"
+            "an unfinished write at the journal's end was truncated; nothing in it was acknowledged"
         );
     }
     warn_of_long_values(&booted.replica, config);

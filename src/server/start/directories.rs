@@ -96,7 +96,7 @@ impl DirectoryState {
                 true => "there is data again. If it is from a copy, the writes since the copy are not in it",
                 false => "this member does not vote until a leader has sent it the data",
             };
-            tracing::warn!(code = "RK2013", mark = %mark.display(), "data vanished under an earlier run; {what}");
+            tracing::warn!(code = "RK2013", mark = %mark.display(), "data disappeared during an earlier run; {what}");
             if self.has_data {
                 loss_monitor::remove_mark(mark);
             }

@@ -194,10 +194,10 @@ impl fmt::Display for ServeError {
             ServeError::Http(what) => f.write_str(what),
             ServeError::Halted(why) => write!(f, "the server stopped: {why}"),
             ServeError::StopTimedOut => {
-                write!(f, "the orderly stop took longer than {} s and was cut short", STOP_MS / 1000)
+                write!(f, "the orderly stop took longer than {} s and was aborted", STOP_MS / 1000)
             }
             ServeError::StopInterrupted => {
-                f.write_str("a second signal cut the orderly stop short; whatever was acknowledged is on disk")
+                f.write_str("a second signal aborted the orderly stop; whatever was acknowledged is on disk")
             }
         }
     }
@@ -264,7 +264,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     if !setup.force_sync && !is_embedded {
         tracing::warn!(
             code = "RK2107",
-            "forceSync=no: what clients are told is written may be lost when the machine loses power"
+            "forceSync=no: writes are acknowledged without fsync, and a power failure may lose them"
         );
     }
     let mut booted = boot(&dirs, clock::now())?;
@@ -334,7 +334,11 @@ fn lock_when_room(dirs: &DataDirs, signals: &StopSignals) -> Result<Option<Lock>
         };
         if lines.allow(clock::now().mono).is_some() {
             let file = path.display();
-            tracing::error!(code = "RK2112", %file, "the disk is full: free some space, and the server starts by itself");
+            tracing::error!(
+                code = "RK2112",
+                %file,
+                "the disk is full: free some space, and the server starts by itself"
+            );
         }
         if !matches!(signals.wait(&never, Some(RETRY_PAUSE.as_millis() as i64)), Ok(Woken::TimedOut)) {
             return Ok(None);

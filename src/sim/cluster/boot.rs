@@ -123,7 +123,7 @@ impl<M: Machine> Cluster<M> {
         let floor = this.floor;
         this.read_snapshot_heads();
         if this.floor > floor {
-            // The snapshot of another lineage got its name at the moment of the power cut.
+            // The snapshot of another lineage got its name at the moment of the power failure.
             let begins = this.disk.heads().filter(|head| head.floor.0 == this.floor).map(|head| head.zxid.0).min();
             this.durable = begins.unwrap_or(this.durable);
         }
@@ -182,9 +182,10 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// Cuts the power of a member. Chance decides which unsynced writes survive. The other members get no notice.
-    pub(super) fn cut_power(&mut self, member: usize) -> Result<(), Failure> {
-        self.stop_member(member, Stop::PowerCut);
+    /// Simulates a power failure of a member. Chance decides which unsynced writes survive. The other members get no
+    /// notice.
+    pub(super) fn fail_power(&mut self, member: usize) -> Result<(), Failure> {
+        self.stop_member(member, Stop::PowerFailure);
         let down = self.rng.between(1_000, 2 * self.plan.fault_interval_us);
         self.schedule_in(down, WorldEvent::Boot { member });
         Ok(())
@@ -211,13 +212,13 @@ impl<M: Machine> Cluster<M> {
         };
         this.server = None;
         this.life += 1;
-        this.is_powered_off = stop == Stop::PowerCut;
+        this.is_powered_off = stop == Stop::PowerFailure;
         this.told_epochs.clear();
         this.stretches.clear();
         this.early.clear();
         this.stale = false;
-        let report = this.disk.cut(&mut self.disk_rng);
-        this.epochs.cut(&mut self.disk_rng);
+        let report = this.disk.fail_power(&mut self.disk_rng);
+        this.epochs.fail_power(&mut self.disk_rng);
         self.note(|| {
             format!("member {member} {}: {report}", if stop == Stop::Kill { "is killed" } else { "loses power" })
         });

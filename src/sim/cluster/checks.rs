@@ -55,7 +55,7 @@ impl<M: Machine> Cluster<M> {
         self.check_disk(member)
     }
 
-    /// Invariant 24, for the data that a power cut at this moment would leave.
+    /// Invariant 24, for the data that a power failure at this moment would leave.
     pub(super) fn check_disk(&mut self, member: usize) -> Result<(), Failure> {
         if !self.ledger.has_leaders {
             return Ok(());
@@ -76,7 +76,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         // While a member takes over a lineage, it logs the transactions before their epoch is current. Until then it
-        // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot cuts them off.
+        // may neither acknowledge them nor vote with them (`link_checker.rs` checks both), and a boot truncates them.
         // But transactions of an epoch that the member has not accepted are always wrong.
         let ahead = this.durable >> 32;
         if ahead > current && accepted.is_none_or(|accepted| accepted < ahead) {

@@ -1,5 +1,5 @@
 //! Carries out the effects of a member's replica in the simulated world, and gives it the news of its disk and its
-//! mailboxes. The power may be cut after every effect.
+//! mailboxes. The power may fail after every effect.
 
 use ringkeeper_machines::replica;
 use ringkeeper_machines::replica::{
@@ -99,11 +99,11 @@ impl<M: Machine> Cluster<M> {
         self.note(|| format!("member {member}: the disk says {news:?}"));
         self.replica_turn(member, |machine, now, out| machine.on_disk(news, now, out))?;
         let this = &mut self.members[member];
-        if must_stop && this.server.is_some() && !this.is_cut() {
+        if must_stop && this.server.is_some() && !this.has_lost_power() {
             return Err(format!("member {member}: the disk failed and the replica goes on").into());
         }
         if may_stop {
-            this.faults.must_halt = this.is_cut();
+            this.faults.must_halt = this.has_lost_power();
         }
         Ok(())
     }
@@ -131,7 +131,7 @@ impl<M: Machine> Cluster<M> {
         member: usize,
         call: impl FnOnce(&mut M, Now, &mut replica::Effects),
     ) -> Result<(), Failure> {
-        if self.members[member].is_cut() {
+        if self.members[member].has_lost_power() {
             return Ok(());
         }
         let now = self.members[member].clock.now(self.now);
@@ -186,7 +186,7 @@ impl<M: Machine> Cluster<M> {
             if !self.members[member].faults.must_halt {
                 return Err(format!("member {member} stops without a reason: {}", halt.0).into());
             }
-            self.members[member].faults.effects_until_cut = Some(0);
+            self.members[member].faults.effects_until_power_fails = Some(0);
         }
         Ok(())
     }

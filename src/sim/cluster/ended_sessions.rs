@@ -58,7 +58,7 @@ impl<M: Machine> Cluster<M> {
     pub(super) fn check_session_end(&mut self, member: usize) -> Result<(), Failure> {
         let is_hasty = self.is_sabotaged(Sabotage::EndsBeforeCommit);
         let this = &mut self.members[member];
-        let awaited = self.awaited_end.as_mut().filter(|it| it.at == (member, this.life) && !this.is_cut());
+        let awaited = self.awaited_end.as_mut().filter(|it| it.at == (member, this.life) && !this.has_lost_power());
         let Some(AwaitedEnd { session, gone_by, .. }) = awaited else { return Ok(()) };
         let Some(replica) = this.server.as_mut().and_then(|server| server.machine.replica()) else { return Ok(()) };
         if !(replica.has_session_ended(*session, gone_by) || is_hasty && gone_by.is_some()) {

@@ -1,4 +1,4 @@
-//! The two epoch files of a member on its simulated disk. They are written one after the other. After a power cut a
+//! The two epoch files of a member on its simulated disk. They are written one after the other. After a power failure a
 //! write is there or not, and sometimes its temporary file is left over.
 
 use std::collections::VecDeque;
@@ -96,8 +96,8 @@ impl EpochFiles {
         }
     }
 
-    /// Cuts the power: the oldest write is there, or not there, or only in its temporary file.
-    pub fn cut(&mut self, rng: &mut Rng) {
+    /// Simulates a power failure: the oldest write is there, or not there, or only in its temporary file.
+    pub fn fail_power(&mut self, rng: &mut Rng) {
         let Some(write) = self.under_way.pop_front() else { return };
         self.under_way.clear();
         match (rng.below(3), write) {

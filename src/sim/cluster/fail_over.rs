@@ -48,7 +48,7 @@ impl<M: Machine> Cluster<M> {
             self.must_follow(Epoch::ZERO, self.plan.election_us())?;
             self.await_service()?;
             self.settle_steady_clients()?;
-            let stop = if self.rng.chance(250) { Stop::PowerCut } else { Stop::Kill };
+            let stop = if self.rng.chance(250) { Stop::PowerFailure } else { Stop::Kill };
             self.lose_leader(stop)?;
             if deaths >= DEATHS.start && self.summary.kept_connections > 0 {
                 for _ in 0..if self.plan.repeats { 3 } else { 1 } {
@@ -71,8 +71,8 @@ impl<M: Machine> Cluster<M> {
         for _ in 0..2 {
             for &number in &steady {
                 let client = &self.clients[number];
-                let is_cut = client.link.and_then(|id| self.connections.get(&id)).is_none_or(|it| it.link.severed);
-                if is_cut || client.state == ClientState::Up && client.handshakes_overlap {
+                let is_severed = client.link.and_then(|id| self.connections.get(&id)).is_none_or(|it| it.link.severed);
+                if is_severed || client.state == ClientState::Up && client.handshakes_overlap {
                     self.leave(number);
                     self.connect(number)?;
                 }
@@ -153,7 +153,8 @@ impl<M: Machine> Cluster<M> {
                 true => self.plan.is_steady(number) && (self.members[member].votes || !self.plan.observer_masters),
                 false => client.asked.is_empty() && self.members[member].votes,
             };
-            // These requests may not be reported before the leader dies, and then the lease counts from the earlier ones.
+            // These requests may not be reported before the leader dies, and then the lease counts from the earlier
+            // ones.
             let reported = match link.checker.silence {
                 (from, to) if self.now < to + REPORT_US && mark("the end of a silence is not reported yet") => from,
                 _ => link.checker.answered,

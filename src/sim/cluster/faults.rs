@@ -25,17 +25,17 @@ impl<M: Machine> Cluster<M> {
         }
         let plan = &self.plan;
         match self.rng.below(14) {
-            0 | 1 if plan.power_cuts && self.members[member].server.is_some() => {
+            0 | 1 if plan.power_failures && self.members[member].server.is_some() => {
                 // The power fails between two effects of a turn, not between two turns.
-                self.members[member].faults.effects_until_cut = Some(self.rng.between(1, 60));
+                self.members[member].faults.effects_until_power_fails = Some(self.rng.between(1, 60));
                 self.note(|| format!("the fuse of member {member} is lit"));
             }
             2 | 3 if plan.imports => return self.import_disks(member),
             2 | 3 if plan.kills => self.kill(member),
             // There are few leaders, and their loss is the most interesting one.
-            4 if plan.kills || plan.power_cuts => {
+            4 if plan.kills || plan.power_failures => {
                 if let Some(reign) = self.ledger.reigns.values().next_back() {
-                    self.members[reign.member].faults.effects_until_cut = Some(self.rng.between(1, 30));
+                    self.members[reign.member].faults.effects_until_power_fails = Some(self.rng.between(1, 30));
                 }
             }
             5 | 6 if plan.partitions => self.partition(),
@@ -45,7 +45,7 @@ impl<M: Machine> Cluster<M> {
             10 => self.inject_machine_fault(member),
             11 if plan.blackouts && self.rng.chance(300) => {
                 for member in 0..self.members.len() {
-                    self.members[member].faults.effects_until_cut = Some(self.rng.between(1, 40));
+                    self.members[member].faults.effects_until_power_fails = Some(self.rng.between(1, 40));
                 }
                 self.note(|| "the lights go out".into());
             }

@@ -1,5 +1,5 @@
-//! Faults in the files of a stopped member: one file is emptied, cut, missing or an older copy, one directory is of
-//! another time, or the whole disk is another ensemble's. The member must come back with all that it had, or have no
+//! Faults in the files of a stopped member: one file is emptied, truncated, missing or an older copy, one directory is
+//! of another time, or the whole disk is another ensemble's. The member must come back with all that it had, or have no
 //! vote and destroy nothing (invariant 35). The notes and the identity, which reveal such faults, are simulated here
 //! too.
 
@@ -127,10 +127,10 @@ impl<M: Machine> Cluster<M> {
         this.epochs.notes = [Some(note).filter(|_| has_notes); 2];
         let before = this.file_faults.epochs;
         let (old_disk, old) = this.file_faults.backup.as_deref().cloned().unwrap_or_default();
-        let how = *rng.pick(&[FileFault::Emptied, FileFault::Cut, FileFault::Missing, FileFault::Older]);
+        let how = *rng.pick(&[FileFault::Emptied, FileFault::Truncated, FileFault::Missing, FileFault::Older]);
         let spoil = |epoch: Option<i64>, old| match how {
             FileFault::Emptied => Some(-1),
-            FileFault::Cut => epoch.map(|epoch| epoch / 10),
+            FileFault::Truncated => epoch.map(|epoch| epoch / 10),
             FileFault::Missing => None,
             FileFault::Older => old,
         };

@@ -102,7 +102,7 @@ impl<M: Machine> Cluster<M> {
             self.run_until(self.now + 20_000)?;
         }
         for (id, member) in links {
-            // An observer without a log cannot cut, and a leader without its journal has only snapshots.
+            // An observer without a log cannot truncate, and a leader without its journal has only snapshots.
             let needs_snapshot = !self.members[member].logs || !self.plan.log_sync;
             if needs_snapshot && self.members[member].snapshots_received > snapshots[member] {
                 continue;
@@ -119,7 +119,8 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
-    /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner or each leader flaps.
+    /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner or each
+    /// leader flaps.
     pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), Failure> {
         let away = self.liveness.away.iter().fold(self.without_lineage(), |all, member| all | 1 << member);
         let Some(member) = self.pick_learner().filter(|it| self.can_spare(*it, away) && !self.plan.hostile_peers)

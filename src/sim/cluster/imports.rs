@@ -1,5 +1,5 @@
 //! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no
-//! journal. It must vote with that, and it cannot cut what was never committed.
+//! journal. It must vote with that, and it cannot truncate what was never committed.
 
 use ringkeeper_machines::replica::{Inventory, State, rebuild, tree_rules};
 use ringkeeper_state::journal::SegmentId;

@@ -25,7 +25,7 @@ pub enum Stop {
     /// The process ends. Its machine goes on, and resets its connections.
     Kill,
     /// The machine sends nothing more, so the other ends get no notice.
-    PowerCut,
+    PowerFailure,
 }
 
 /// A one-way queue between two machines.
@@ -119,8 +119,8 @@ pub const DRIFT_PER_MILLE: u64 = 10;
 /// The faults that are planned for a member, or in force.
 #[derive(Default)]
 pub struct PendingFaults {
-    /// Effects until its power is cut.
-    pub effects_until_cut: Option<u64>,
+    /// Effects until its power fails.
+    pub effects_until_power_fails: Option<u64>,
     /// A fault for the middle of a synchronization or a change of leader.
     pub targeted: Option<TargetedFault>,
     /// The next request to its disk fails.
@@ -223,7 +223,7 @@ impl<M> Member<M> {
         }
     }
 
-    /// Updates `floor` and `epochs` from the snapshots on its disk. At a power cut, the snapshot that replaces the
+    /// Updates `floor` and `epochs` from the snapshots on its disk. At a power failure, the snapshot that replaces the
     /// lineage may already have had its name.
     pub fn read_snapshot_heads(&mut self) {
         self.floor = self.disk.heads().map(|head| head.floor.0).max().unwrap_or(0);
@@ -245,17 +245,17 @@ impl<M> Member<M> {
         }
     }
 
-    /// Whether its power was cut in the middle of a turn. Then it does nothing any more.
-    pub fn is_cut(&self) -> bool {
-        self.faults.effects_until_cut == Some(0)
+    /// Whether its power failed in the middle of a turn. Then it does nothing any more.
+    pub fn has_lost_power(&self) -> bool {
+        self.faults.effects_until_power_fails == Some(0)
     }
 
-    /// Counts an effect. False if the power is cut directly after it.
+    /// Counts an effect. False if the power fails directly after it.
     pub fn count_effect(&mut self) -> bool {
         if let Some(targeted) = &mut self.faults.targeted {
             targeted.effects = targeted.effects.saturating_sub(1);
         }
-        match &mut self.faults.effects_until_cut {
+        match &mut self.faults.effects_until_power_fails {
             None => true,
             Some(0) => false,
             Some(left) => {

@@ -2,7 +2,7 @@
 //! and clients that move from one member to another. All of it is faulty, and drawn from one seed.
 //!
 //! ```text
-//!   faults: cuts, kills, partitions, bad disks          liveness: healing, and what must follow
+//!   faults: power, kills, partitions, bad disks         liveness: healing, and what must follow
 //!     |                                                   |
 //!   world --- driver: effects of a member's replica --- peers: dials, bytes, ends of wires --- network
 //!     |          |                                        |
@@ -96,11 +96,11 @@ pub enum Sabotage {
     CommitsOutOfOrder,
     /// The second and later leaders do not learn which sessions their learners have touched.
     ForgetsTouches,
-    /// A damaged log is cut off at the damage, as if it had ended there, and the member votes with the rest.
+    /// A damaged log is truncated at the damage, as if it had ended there, and the member votes with the rest.
     HidesDamage,
     /// A member whose disk was replaced by an empty one votes like a new member (ZOOKEEPER-2325).
     TrustsEmptyDisks,
-    /// The disk says that a write is synced and keeps it in its cache: only a power cut shows it.
+    /// The disk says that a write is synced and keeps it in its cache: only a power failure shows it.
     LyingDisk,
     /// A watch event leaves after the reply that it should precede.
     EventAfterReply,

@@ -54,7 +54,7 @@ impl Packet {
     }
 }
 
-/// Cuts a stream into packets.
+/// Splits a stream into packets.
 #[derive(Default)]
 pub struct PacketReader {
     buffer: Vec<u8>,
@@ -140,7 +140,7 @@ pub mod tests {
     }
 
     #[test]
-    fn a_stream_is_cut_wherever_it_is_torn() {
+    fn a_stream_is_split_wherever_it_is_torn() {
         let mut stream = packet(PROPOSAL, 7, Some(b"txn"));
         stream.extend(packet(SNAP, 8, None));
         stream.extend(b"nodes and BenWasHer and\0\0\0\x0aBenWasHere");

@@ -31,7 +31,8 @@ pub struct PastChecker {
     pub(super) asks_per_mille: u64,
     /// In a scenario, every purge spares the history within these bounds.
     pub(super) spares_within: Option<Bounds>,
-    /// The folders `history` and `earlier` of each member. They outlive every fault of the disk, so their files get out of date.
+    /// The folders `history` and `earlier` of each member. They outlive every fault of the disk, so their files get out
+    /// of date.
     folders: BTreeMap<usize, RefCell<BTreeMap<String, Shared>>>,
     /// The members whose earlier files may be damaged.
     kept_damage: BTreeSet<usize>,
@@ -132,7 +133,7 @@ fn draw_bounds(rng: &mut Rng) -> Bounds {
     Bounds { age_ms, bytes: if rng.chance(300) { 1 + rng.below(400_000) } else { u64::MAX }, ..Bounds::NONE }
 }
 
-/// Deleted files come back after a power cut, in any order.
+/// Deleted files come back after a power failure, in any order.
 fn has_holes(disk: &Disk, floor: SegmentId) -> bool {
     disk.segment_ids().windows(2).any(|pair| pair[0] >= floor && pair[1].0 != pair[0].0 + 1)
         || disk.snapshot_zxids().into_iter().any(|zxid| !disk.is_whole(zxid))
@@ -180,7 +181,8 @@ impl<M: Machine> Cluster<M> {
             |reach: &Reach| this.disk.heads().any(|it| it.floor == reach.floor && it.zxid < reach.through);
         let start = noted.filter(has_journal).and_then(|reach| {
             let bounds = Bounds::NONE;
-            // The links of an abandoned attempt are no past that must stay. A copy is swept, so the product still meets them.
+            // The links of an abandoned attempt are no past that must stay. A copy is swept, so the product still meets
+            // them.
             let copy = MemberFiles { history: &files.history.clone(), ..files };
             let source = Source::new(&copy, reach, &bounds, WallMs(0));
             source.drop_unneeded(&earlier::list(&copy)).and_then(|()| source.start()).ok()

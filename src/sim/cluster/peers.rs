@@ -192,7 +192,7 @@ impl<M: Machine> Cluster<M> {
         }
         let under_way = self.network.wires.get(&id).map_or(0, |wire| wire.ends[1 - side].under_way);
         if under_way > self.plan.wire_bytes_max {
-            self.note(|| format!("wire {id}: {under_way} bytes wait for {}, it is cut", 1 - side));
+            self.note(|| format!("wire {id}: {under_way} bytes wait for {}, it is closed", 1 - side));
             self.tell_wire(id, side, OnWire::Reset);
             self.kill_end(id, 1 - side);
         }

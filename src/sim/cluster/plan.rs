@@ -48,7 +48,7 @@ pub struct Plan {
     pub log_sync: bool,
     // Faults. Each occurs only in some runs, so that it also occurs without the others.
     pub kills: bool,
-    pub power_cuts: bool,
+    pub power_failures: bool,
     pub partitions: bool,
     pub one_way: bool,
     pub bad_wires: bool,
@@ -275,7 +275,7 @@ impl Plan {
             commit_log_count: *rng.pick(&[5, 50, 500]),
             log_sync: rng.chance(700),
             kills: rng.chance(600),
-            power_cuts: rng.chance(600),
+            power_failures: rng.chance(600),
             partitions: rng.chance(600),
             one_way: rng.chance(400),
             bad_wires: rng.chance(500),
@@ -335,7 +335,7 @@ impl Plan {
             client_count: rng.between(2, 5) as usize,
             duration_ms: rng.between(2_000, 6_000),
             think_us: *rng.pick(&[3_000, 10_000, 30_000]),
-            power_cuts: rng.chance(800),
+            power_failures: rng.chance(800),
             // Expiry is checked to the microsecond.
             clock_skew: false,
             lost_disks: false,

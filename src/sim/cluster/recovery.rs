@@ -60,8 +60,8 @@ impl<M: Machine> Cluster<M> {
 
     fn remains(&self, member: usize, rng: &mut Rng) -> Result<SurvivorDisk, Failure> {
         let (mut disk, mut epochs) = (self.members[member].disk.clone(), self.members[member].epochs.clone());
-        disk.cut(rng);
-        epochs.cut(rng);
+        disk.fail_power(rng);
+        epochs.fail_power(rng);
         let settings = self.plan.replica_settings(member);
         let ensemble = settings.ensemble.as_ref().ok_or("a lone server has no quorum to lose")?;
         let unreadable = |error| format!("the disk of member {member} is whole, but cannot be read: {error}");

@@ -1,7 +1,7 @@
 //! An operator restores an earlier state of the ensemble, during the faults (invariant 54).
 //!
-//! To the lineage a backup is one more proposal. It may be committed or cut off like any other, so all checks of disks,
-//! links and clients apply to it.
+//! To the lineage a backup is one more proposal. It may be committed or truncated like any other, so all checks of
+//! disks, links and clients apply to it.
 
 use ringkeeper_machines::replica::{Effects, Inventory, State, rebuild, tree_rules};
 use ringkeeper_state::journal::DiskEffect;
@@ -63,8 +63,9 @@ impl<M: Machine> Cluster<M> {
             false => State::of_backup(backup.tree, zxid)?,
         };
         let (this, now) = (&mut self.members[member], self.now);
-        let is_cut = this.is_cut();
-        let Some(server) = this.server.as_mut().filter(|it| !is_cut && it.replica_stopped_until() <= now) else {
+        let has_lost_power = this.has_lost_power();
+        let Some(server) = this.server.as_mut().filter(|it| !has_lost_power && it.replica_stopped_until() <= now)
+        else {
             return Ok(());
         };
         let mut out = Effects::default();
@@ -92,8 +93,8 @@ impl<M: Machine> Cluster<M> {
 
     /// What the operator is told is true.
     pub(super) fn check_restore_outcome(&mut self, member: usize) -> Result<(), Failure> {
-        let is_cut = self.members[member].is_cut();
-        let Some(server) = self.members[member].server.as_mut().filter(|_| !is_cut) else { return Ok(()) };
+        let has_lost_power = self.members[member].has_lost_power();
+        let Some(server) = self.members[member].server.as_mut().filter(|_| !has_lost_power) else { return Ok(()) };
         let Some((restoring, outcome)) = server.restoring.zip(server.machine.restore_outcome()) else { return Ok(()) };
         server.restoring = None;
         self.note(|| format!("member {member} ends its restore with {outcome:?}"));

@@ -105,7 +105,7 @@ impl<M: Machine> Cluster<M> {
         shard: usize,
         call: impl FnOnce(&mut Shard, Now, &mut shard::Effects),
     ) -> Result<(), Failure> {
-        if self.members[member].is_cut() {
+        if self.members[member].has_lost_power() {
             return Ok(());
         }
         let now = self.members[member].clock.now(self.now);

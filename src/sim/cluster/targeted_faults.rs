@@ -1,7 +1,7 @@
 //! Targeted faults. They hit while a member takes over a lineage, or has just become the leader. These moments last a
 //! few milliseconds, so random faults hardly ever hit them.
 //!
-//! From such a moment on, the member carries out a random number of effects. Then its power is cut, its links to leader
+//! From such a moment on, the member carries out a random number of effects. Then its power fails, its links to leader
 //! and learners break, or its next request to the disk fails.
 
 use ringkeeper_machines::replica::PeerPort;
@@ -56,7 +56,7 @@ impl<M: Machine> Cluster<M> {
         }
         self.note(|| format!("member {member} is struck: {kind:?}"));
         match kind {
-            FaultKind::Power => return self.cut_power(member),
+            FaultKind::Power => return self.fail_power(member),
             FaultKind::Disk => self.members[member].faults.disk_fails = true,
             FaultKind::Links => {
                 self.expiry.fault_until(self.now);

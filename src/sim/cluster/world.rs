@@ -355,8 +355,8 @@ impl<M: Machine> Cluster<M> {
             self.summary.steps += 1;
             self.dispatch(event)?;
             for member in 0..self.members.len() {
-                if self.members[member].is_cut() {
-                    self.cut_power(member)?;
+                if self.members[member].has_lost_power() {
+                    self.fail_power(member)?;
                 }
                 self.inject_targeted_fault(member)?;
             }

@@ -50,7 +50,7 @@ impl<M: Machine> Cluster<M> {
         let Some(replica) = replica.filter(|_| is_on && !(seed / 2 + member as u64).is_multiple_of(9)) else { return };
         replica.note_writers(this.clock.now(self.now));
         let mut file = HEADER.to_vec();
-        Record::Cut(replica.last_proposed()).put(&mut file);
+        Record::Truncate(replica.last_proposed()).put(&mut file);
         this.writer_files.files.push(file);
         this.writer_files.is_open = false;
     }

@@ -105,14 +105,14 @@ fn what_is_kept_has_at_most_twice_the_bytes_of_apaches_log() {
 }
 
 #[test]
-fn every_flipped_byte_and_every_cut_is_damage() {
+fn every_flipped_byte_and_every_truncation_is_damage() {
     let good = pack(&written(300 << 10, &[&[40], &[20, 30]], Idle).files, FIRST).unwrap();
     assert_eq!(damage_in(&good), None);
     for at in 0..good.len() {
         let mut bad = good.clone();
         bad[at] ^= 1 << (at % 8);
         assert!(damage_in(&bad).is_some(), "byte {at}");
-        assert!(damage_in(&good[..at].to_vec()).is_some(), "cut at {at}");
+        assert!(damage_in(&good[..at].to_vec()).is_some(), "truncated at {at}");
     }
     assert!(damage_in(&[&good[..], &[0]].concat()).is_some());
 }

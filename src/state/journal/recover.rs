@@ -2,9 +2,9 @@
 //!
 //! Batches are numbered without gaps and chained by checksum, and only one write is ever under way. So the batch after
 //! number n stands right behind it, or at the front of a later segment, or was never acknowledged. A batch that fails
-//! its checksum at the very end is a torn write and is cut; if any good batch with a higher number exists behind it, it
-//! had been acknowledged, and the journal is damaged: nothing is guessed, the server does not start. (An idle journal
-//! ends in an empty marker, so the last acknowledged record is soon not the last batch.)
+//! its checksum at the very end is a torn write and is truncated; if any good batch with a higher number exists behind
+//! it, it had been acknowledged, and the journal is damaged: nothing is guessed, the server does not start. (An idle
+//! journal ends in an empty marker, so the last acknowledged record is soon not the last batch.)
 
 use ringkeeper_wire::base::{Zxid, limits};
 use ringkeeper_wire::marks::mark;
@@ -58,16 +58,16 @@ pub struct JournalPosition {
     pub next_segment: SegmentId,
     /// Files that the snapshot has made superfluous and that nothing continues: to be deleted.
     pub superfluous: Vec<SegmentId>,
-    /// Where a batch that was never acknowledged was cut off, for the log.
+    /// Where a batch that was never acknowledged was truncated, for the log.
     pub torn: Option<(SegmentId, u64)>,
-    /// Records behind the snapshot.
+    /// The number of records after the snapshot.
     pub replayed: u64,
-    /// Segments numbered below are of another lineage: not read, to be deleted.
+    /// Segments below this number belong to a replaced lineage, and are deleted unread.
     pub floor: SegmentId,
 }
 
 impl JournalPosition {
-    /// A journal without a file. `journal` tells it from others: the wall clock will do.
+    /// An empty journal. `journal` is its identity, for which the wall clock is unique enough.
     pub fn fresh(journal: u64, last_zxid: Zxid) -> JournalPosition {
         JournalPosition {
             journal,
@@ -108,8 +108,7 @@ impl Recovery {
         Recovery { snapshot, expected: None, last: None, is_first: true, demands_overlap: false, position }
     }
 
-    /// A scan of the lineage that `snapshot` says it belongs to: older segments than its floor are not looked at,
-    /// and a journal it does not name is refused.
+    /// A scan of the snapshot's lineage. Skips segments below `floor`, and refuses any journal but `journal` (0: any).
     pub fn of_history(snapshot: Zxid, floor: SegmentId, journal: u64, fresh_journal: u64) -> Recovery {
         let expected = (journal != 0).then_some(journal);
         let mut recovery = Recovery::new(snapshot, expected.unwrap_or(fresh_journal));
@@ -119,8 +118,8 @@ impl Recovery {
         recovery
     }
 
-    /// Refuses a journal that has neither its own first batch nor the snapshot's zxid. Otherwise the first record of any
-    /// later epoch passes for the snapshot's successor, although zxids do not show where an epoch has ended.
+    /// Refuses a journal that has neither its own first batch nor the snapshot's zxid. Otherwise the first record of
+    /// any later epoch passes for the snapshot's successor, although zxids do not show where an epoch has ended.
     pub fn demand_overlap(&mut self) {
         self.demands_overlap = true;
     }
@@ -161,9 +160,10 @@ impl Recovery {
         self.check_rest(id, bytes, offset)
     }
 
-    /// Where the journal stands, after the last segment.
+    /// The journal's position after the last segment.
     ///
-    /// Errors: [`Damage`] if the journal ends before the snapshot does, or has numbers that could not go on for long.
+    /// Errors: [`Damage`] if the journal ends before the snapshot, or its batch or segment numbers are implausibly
+    /// high.
     pub fn finish(mut self) -> Result<JournalPosition, Damage> {
         if self.position.last_batch.0.max(self.position.next_segment.0) >= NUMBERS_END {
             return Err(Damage {
@@ -176,8 +176,8 @@ impl Recovery {
         let Some(last) = self.last else { return Ok(self.position) };
         let last_zxid = Zxid(last.last_zxid.get());
         if last_zxid < self.snapshot {
-            // A snapshot is only taken of what the journal holds, so its end is gone. Nothing is lost that the
-            // snapshot does not have, but appending here would leave a hole for every older snapshot.
+            // A snapshot is never ahead of the journal, so the journal's end was lost. The snapshot has those records,
+            // but appending here would leave a gap for every older snapshot.
             return Err(Damage {
                 segment: last.segment(),
                 offset: self.position.offset,
@@ -208,8 +208,8 @@ impl Recovery {
             });
         }
         let journal = header.journal.get();
-        let is_foreign = self.expected.is_some_and(|expected| expected != journal);
-        if is_foreign || self.last.is_some() && journal != self.position.journal {
+        let is_of_other_journal = self.expected.is_some_and(|expected| expected != journal);
+        if is_of_other_journal || self.last.is_some() && journal != self.position.journal {
             return Err(Damage {
                 advice: "move the files that do not belong here out of the directory".into(),
                 ..damage("this file belongs to another data directory's journal".into())
@@ -262,8 +262,8 @@ impl Recovery {
     ) -> Result<(), Damage> {
         let damage =
             |what: String, advice: &str| Damage { segment: id, offset: offset as u64, what, advice: advice.into() };
-        // The first batch there is says where its journal starts: the snapshot must reach that far. In front of
-        // a marker anything may have been; records of a new epoch start at its first counter.
+        // The oldest batch says where the journal starts, and the snapshot must reach that far. Any record may have
+        // preceded a marker, whereas a new epoch's records start at its first counter.
         let first = Zxid(header.first_zxid.get());
         let starts_after = header.starts_after();
         let new_epoch = header.record_count.get() > 0 && first.epoch() > self.snapshot.epoch() && first.counter() <= 1;

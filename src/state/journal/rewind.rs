@@ -120,7 +120,7 @@ mod tests {
         Ok(found)
     }
 
-    /// Twelve records in four batches are cut, with a start after each sector that is written.
+    /// Twelve records in four batches are truncated, with a start after each sector that is written.
     fn rewind_to(to: i64) -> Result<(), String> {
         let mut written = Written::behind(Zxid::ZERO, 256 << 10);
         written.flush();

@@ -292,8 +292,8 @@ impl Journal {
 
     /// Retires the segments that end before `zxid`, the zxid of the oldest kept snapshot. One of them is kept for
     /// recycling; the others are deleted, oldest first. The current segment stays, and so does the one that contains
-    /// `zxid`. Deleted files may come back after a power cut. That segment then proves that nothing is missing behind
-    /// the snapshot, even where an epoch ended there.
+    /// `zxid`. Deleted files may come back after a power failure. That segment then proves that nothing is missing
+    /// behind the snapshot, even where an epoch ended there.
     pub fn retire_before(&mut self, zxid: Zxid, effects: &mut Vec<DiskEffect>) {
         while self.lineage.segments.len() > 1 && self.lineage.segments[0].last_zxid < zxid {
             let retired = self.lineage.segments.pop_front().expect("there are two").id;

@@ -1,4 +1,4 @@
-//! The names of one parent's children: sorted by their bytes, encoded for the wire, and cut into pieces.
+//! The names of one parent's children: sorted by their bytes, encoded for the wire, and split into pieces.
 //!
 //! Replies and other shards share the pieces. A change edits one piece, and copies it first if it is shared.
 

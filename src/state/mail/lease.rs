@@ -1,17 +1,17 @@
 //! For how long a member's shard may serve a client: no longer than the client's session is sure to live.
 //!
-//! The present leader ends a session no sooner than a timeout after the last touch that it was told of. A later leader
-//! that cannot rule out later touches waits for a timeout after the last moment at which a quorum followed this one. That
-//! holds for Apache's leaders, too, so a lease needs nobody's help to end in time (`zab/sessions.md`).
+//! The current leader expires a session no sooner than one timeout after its last reported touch. A later leader that
+//! may have missed touches waits one timeout from the old leader's last quorum confirmation. Apache's leaders do so
+//! too, so a lease ends in time without any message (`zab/sessions.md`).
 
 use ringkeeper_wire::base::{Instant, limits};
 
 /// The two moments from which a member computes a lease, by its own clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Lease {
-    /// The leader knows of every session touch that this shard had received by then.
+    /// The leader knows every touch that this shard had received by this time.
     pub reported: Instant,
-    /// A quorum followed the leader then, or later.
+    /// The last time at which a quorum is known to have followed the leader.
     pub led: Instant,
 }
 

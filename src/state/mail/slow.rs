@@ -9,7 +9,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 #[derive(Clone, Debug)]
 pub struct SlowRequestFacts {
     pub op: OpCode,
-    /// The request's first path, cut short if it is long.
+    /// The request's first path, shortened if it is long.
     pub path: Option<Box<str>>,
     pub error: Option<ErrorCode>,
     pub session: SessionId,

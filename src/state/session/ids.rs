@@ -24,7 +24,7 @@ const COUNT_MASK: u64 = (1 << 56) - 1;
 /// The counts of servers that scatter. Earlier releases count above them, so they do not follow them either.
 const SCATTERED: Range<u64> = 1 << 54..1 << 55;
 
-/// No run gives so many ids.
+/// More ids than any run issues.
 const RUN_MAX: u64 = 1 << 44;
 
 /// Below the top byte 0xff, a lower count is the owner of a TTL node (parity ZN-13).
@@ -65,7 +65,7 @@ pub struct SessionIds {
     /// The counts from here to `next` were given by this run, one after the other.
     first: u64,
     last: SessionId,
-    /// How many ids are left out behind one of an earlier run.
+    /// How many ids to skip after an id of an earlier run.
     gap: u64,
     /// Where this run begins if it scatters.
     place: u64,
@@ -113,7 +113,7 @@ impl SessionIds {
         self.first = self.next;
     }
 
-    /// Whether the count of this server would come to that id.
+    /// Whether this server's counter has yet to reach `id`.
     fn is_ahead(&self, id: SessionId) -> bool {
         id.server() == self.server && is_counted(id) && count_of(id) >= self.next
     }
@@ -138,7 +138,7 @@ impl SessionIds {
         self.note(seen);
     }
 
-    /// Whether this run has given the id, since it last had to leave ids out.
+    /// Whether this run has issued the id since it last skipped ids.
     pub fn has_given(&self, id: SessionId) -> bool {
         id.server() == self.server && (self.first..self.next).contains(&count_of(id))
     }

@@ -100,9 +100,8 @@ impl LocalSessions {
         self.table.close(id);
     }
 
-    /// A local session is to become a global one. From here on it is validated and closed as one. Returns the timeout
-    /// that it was opened with, in milliseconds: every member will know this one. `None` if there is no such local
-    /// session.
+    /// Starts a local session's upgrade; from now on it is validated and closed as a global session. Returns its
+    /// original timeout in milliseconds, which is the one to log. `None` if there is no such local session.
     pub fn upgrade(&mut self, id: SessionId) -> Option<i32> {
         let timeout_ms = self.table.timeout_ms(id)?;
         let live_timeout_ms = self.table.live_timeout_ms(id)?;
@@ -145,7 +144,7 @@ impl LocalSessions {
     }
 }
 
-/// The sessions that have ended last.
+/// The most recently ended sessions.
 ///
 /// With local sessions, a leader takes an unknown session for a local one of the learner that forwards its request. But
 /// a session that has just ended is unknown too, and its last requests may still be on their way. ZooKeeper carries

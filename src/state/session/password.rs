@@ -17,7 +17,7 @@ use subtle::ConstantTimeEq;
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct Passwords {
     key: Option<Key>,
-    /// The operator has said which ones to use.
+    /// The operator has configured which kind of password to use.
     is_chosen: bool,
     /// A secret that is no longer used, except by clients that have not reconnected since.
     former: Option<Key>,

@@ -35,15 +35,15 @@ type Deadline = NonZeroU64;
 struct TrackedSession {
     /// The timeout in the createSession transaction, which snapshots keep (parity SE-17).
     timeout_ms: i32,
-    /// The timeout that the latest connection negotiated. Deadlines are made of it.
+    /// The timeout that the latest connection negotiated, which determines the deadline.
     live_timeout_ms: i32,
-    /// The timeout that another member has named since then; 0 if none has.
+    /// The timeout that another member has reported since then; 0 if none has.
     reported_timeout_ms: i32,
     /// `None` once it is closing.
     deadline: Option<Deadline>,
     last_seen: Instant,
     /// When another member has last reported a touch.
-    vouched: Instant,
+    reported_at: Instant,
     owner: Option<Owner>,
 }
 
@@ -85,7 +85,7 @@ impl SessionTable {
                 reported_timeout_ms: 0,
                 deadline: Some(deadline),
                 last_seen: now,
-                vouched: now,
+                reported_at: now,
                 owner,
             },
         );
@@ -185,7 +185,7 @@ impl SessionTable {
     /// and the session expires early.
     pub fn vouch(&mut self, id: SessionId, seen: Instant, timeout_ms: Option<i32>) {
         let Some(session) = self.sessions.get_mut(&id) else { return };
-        session.vouched = session.vouched.max(seen);
+        session.reported_at = session.reported_at.max(seen);
         session.reported_timeout_ms = timeout_ms.unwrap_or(session.reported_timeout_ms);
         let timeout_ms = timeout_ms.unwrap_or(session.live_timeout_ms.max(session.reported_timeout_ms));
         self.extend(id, self.deadline(seen, timeout_ms));
@@ -227,14 +227,14 @@ impl SessionTable {
         }
     }
 
-    /// The leader is gone, and with it all that this server knew of other members' clients.
+    /// Forgets which other members own sessions, after the leader is lost.
     pub fn forget_remote_owners(&mut self) {
         for session in self.sessions.values_mut() {
             session.owner.take_if(|owner| owner.conn().is_none());
         }
     }
 
-    /// Links end, but their members keep their clients. `member` tells which member had a link.
+    /// Moves sessions from closing links to those links' members, which keep their clients.
     pub fn unlink(&mut self, member: impl Fn(LinkId) -> Option<ServerId>) {
         for session in self.sessions.values_mut() {
             if let Some(Owner::Learner(link)) = session.owner
@@ -293,7 +293,7 @@ impl SessionTable {
 
     /// The session's last sign of life, here or at another member (awake time).
     pub fn last_touch(&self, id: SessionId) -> Option<Instant> {
-        self.sessions.get(&id).map(|session| session.last_seen.max(session.vouched))
+        self.sessions.get(&id).map(|session| session.last_seen.max(session.reported_at))
     }
 
     /// As [`SessionTable::postpone_expiry`]; `in_doubt` looks the session up.

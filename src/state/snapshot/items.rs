@@ -1,4 +1,4 @@
-//! Cuts the payload of a chunk into its items.
+//! Splits the payload of a chunk into its items.
 
 use zerocopy::FromBytes;
 

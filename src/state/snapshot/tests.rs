@@ -82,13 +82,13 @@ fn what_was_written_is_loaded() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_byte_is_refused() {
+fn every_truncation_and_every_flipped_byte_is_refused() {
     let mut tree = Tree::new(rules());
     grow(&mut tree, 6, |number| Some(vec![number as u8; 20]));
     let file = write(&mut tree);
     assert!(load(&file[..], rules(), 0).is_ok());
     for end in 0..file.len() {
-        assert!(load(&file[..end], rules(), 0).is_err(), "cut at {end}");
+        assert!(load(&file[..end], rules(), 0).is_err(), "truncated at {end}");
         let mut bad = file.clone();
         bad[end] ^= 4;
         match load(&bad[..], rules(), 0) {

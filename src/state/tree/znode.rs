@@ -166,7 +166,7 @@ impl Znode {
         Znode::build(meta, path.len(), no_data, [content, &[]])
     }
 
-    /// `content` is the path and the data, cut anywhere.
+    /// `content` is the path and the data, split anywhere.
     #[inline(always)]
     fn build(meta: &Meta, path_bytes: usize, no_data: bool, content: [&[u8]; 2]) -> Znode {
         assert!(path_bytes <= PATH_BYTES as usize, "path of {path_bytes} bytes");
@@ -367,7 +367,7 @@ impl Znode {
     }
 }
 
-/// Bytes of a path, cut at slashes only, as the text they were made from.
+/// Bytes of a path, split at slashes only, as the text they were made from.
 pub(super) fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("paths are made from text")
 }

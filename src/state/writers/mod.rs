@@ -9,7 +9,7 @@
 //!
 //! ```text
 //!   record   u16 length of kind and body | u8 kind | body | u32 CRC-32C of all before it      big-endian
-//!   body     zxid                                                              Begin, Through, Cut
+//!   body     zxid                                                              Begin, Through, Truncate
 //!            zxid | session | address | for each user: u8 scheme, name         Note; a text is u16 length and UTF-8
 //! ```
 
@@ -61,7 +61,7 @@ pub enum Record<'a> {
     /// The run's notes so far are complete up to this transaction.
     Through(Zxid),
     /// The lineage goes on from here, and may use higher zxids anew. Earlier runs end here at the latest.
-    Cut(Zxid),
+    Truncate(Zxid),
     /// `writer` comes from [`describe`].
     Note { session: SessionId, from: Zxid, writer: &'a [u8] },
 }
@@ -71,7 +71,7 @@ impl<'a> Record<'a> {
         let (kind, zxid, note) = match self {
             Record::Begin(zxid) => (1, zxid, None),
             Record::Through(zxid) => (2, zxid, None),
-            Record::Cut(zxid) => (3, zxid, None),
+            Record::Truncate(zxid) => (3, zxid, None),
             Record::Note { session, from, writer } => (4, from, Some((session, writer))),
         };
         let start = out.len();
@@ -85,7 +85,7 @@ impl<'a> Record<'a> {
         out.extend(crc32c::crc32c(&out[start..]).to_be_bytes());
     }
 
-    /// The first record and its length. `None` if it is cut short, damaged, or of an unknown kind.
+    /// The first record and its length. `None` if it is truncated, damaged, or of an unknown kind.
     pub fn first(bytes: &'a [u8]) -> Option<(Record<'a>, usize)> {
         let end = 2 + usize::from(u16::from_be_bytes(*bytes.first_chunk()?));
         let (checked, rest) = bytes.split_at_checked(end).filter(|_| end + 4 <= RECORD_BYTES_MAX)?;
@@ -98,7 +98,7 @@ impl<'a> Record<'a> {
         let record = match (kind, body.split_first_chunk()) {
             (1, _) => Record::Begin(zxid),
             (2, _) => Record::Through(zxid),
-            (3, _) => Record::Cut(zxid),
+            (3, _) => Record::Truncate(zxid),
             (4, Some((session, writer))) => {
                 Record::Note { session: SessionId(i64::from_be_bytes(*session)), from: zxid, writer }
             }
@@ -196,7 +196,7 @@ impl Writers {
             rest = &rest[length..];
             match (record, &mut open) {
                 (Record::Begin(after), _) => self.close(open.replace(Run { after, through: after, notes: Vec::new() })),
-                (Record::Cut(last), _) => {
+                (Record::Truncate(last), _) => {
                     self.close(open.take());
                     self.runs.iter_mut().for_each(|run| run.through = run.through.min(last));
                 }
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(told(&[&moving()]), "--1122-3-");
         let later = [HEADER.to_vec(), bytes(Record::Begin(Zxid(8))), bytes(Record::Through(Zxid(9)))].concat();
         assert_eq!(told(&[&moving(), &later]), "--1122-3-");
-        assert_eq!(told(&[&moving(), &[HEADER, &bytes(Record::Cut(Zxid(5)))].concat()]), "--112----");
+        assert_eq!(told(&[&moving(), &[HEADER, &bytes(Record::Truncate(Zxid(5)))].concat()]), "--112----");
     }
 
     #[test]

@@ -155,7 +155,7 @@ impl Recorder {
                     self.end_run(last);
                     self.source = Source::Arriving;
                 }
-                (Record::Cut(_), _) | (_, Source::Nobody | Source::OwnClients | Source::Ordering) => continue,
+                (Record::Truncate(_), _) | (_, Source::Nobody | Source::OwnClients | Source::Ordering) => continue,
                 (Record::Through(_), _) => self.source = Source::Leader,
                 _ => {}
             }

@@ -41,7 +41,7 @@ pub const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
 #[doc(hidden)]
 pub const READ_AHEAD_BYTES_MAX: usize = 1 << 30;
 
-/// Reply bytes (watch events included) after which a client that never reads is cut off.
+/// Reply bytes (watch events included) after which a client that never reads is disconnected.
 pub const CONN_OUTPUT_MAX_BYTES: usize = 64 << 20;
 
 /// File descriptors that clients never get: the journal must be able to open its next segment.
@@ -76,8 +76,8 @@ pub const TLS_SESSION_BYTES: usize = 12 * 1024;
 /// Bytes of a client's TLS handshake that may wait to be processed. Most of them are certificates.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 64 * 1024;
 
-/// The time that one turn spends on TLS handshakes, in microseconds; a handshake under way is not cut short. With a key
-/// of 2048 bits one takes about a millisecond.
+/// The time that one turn spends on TLS handshakes, in microseconds; a handshake under way is not interrupted. With a
+/// key of 2048 bits one takes about a millisecond.
 pub const TURN_HANDSHAKE_MICROS: u64 = 500;
 
 /// The memory for all clients' buffers, waiting requests, watches and identities, if neither the machine's memory nor
@@ -192,7 +192,7 @@ pub const SHARD_BACKLOG_MAX: usize = 4 * MAILBOX_MESSAGES;
 #[doc(hidden)]
 pub const SHARD_BACKLOG_MS: u64 = 30_000;
 
-/// Bytes that may wait to be sent to another member; beyond it the link is cut, and the learner synchronizes anew.
+/// Bytes that may wait to be sent to another member; beyond it the link is closed, and the learner synchronizes anew.
 pub const PEER_OUTPUT_MAX_BYTES: usize = 256 << 20;
 
 /// Bytes of transactions that may wait behind a learner's synchronization; beyond it the learner begins anew. All of it

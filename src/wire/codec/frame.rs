@@ -1,11 +1,11 @@
-//! Cuts a byte stream into frames: a big-endian length, then that many bytes (parity W-01, W-02).
+//! Splits a byte stream into frames: a big-endian length, then that many bytes (parity W-01, W-02).
 
 use super::Malformed;
 
 /// The size of the length word in front of every frame.
 pub const LENGTH_BYTES: usize = 4;
 
-/// Cuts one frame off the front of `bytes`.
+/// Splits one frame off the front of `bytes`.
 ///
 /// Returns its payload, and its size with the length word; `None` while the frame is not complete. Errors: the length
 /// is not in `0..=payload_bytes_max`. This is known from the length word alone, before the payload has arrived.
@@ -30,7 +30,7 @@ pub struct FrameEnds {
 }
 
 impl FrameEnds {
-    /// Cuts the next bytes of the stream behind each frame.
+    /// Splits the next bytes of the stream behind each frame.
     pub fn split<'a>(&mut self, mut bytes: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         std::iter::from_fn(move || {
             let head = bytes.len().min(LENGTH_BYTES - usize::from(self.length_bytes));
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_end_at_the_same_places_however_the_stream_is_cut() {
+    fn frames_end_at_the_same_places_however_the_stream_is_split() {
         let stream = [&[0, 0, 0, 2, 7, 7][..], &[0; 4], &[0, 0, 1, 0], &[9; 256], b"imok and more"].concat();
         for size in 1..=stream.len() {
             let (mut frames, mut ends) = (FrameEnds::default(), vec![0]);

@@ -13,15 +13,15 @@ pub const DURABLE: PacketKind = PacketKind::Unknown(1006);
 /// Each side tells the other how old its knowledge is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Terms {
-    /// In a question: the learner has reported all that its clients had sent so long ago. In an answer: a quorum
-    /// followed the leader so long ago.
+    /// In a question: the age of the learner's last complete report of touches. In an answer: the age of the leader's
+    /// last quorum confirmation.
     pub age_ms: u64,
     /// A member that knows no leases may be serving clients: behind the learner, or anywhere in the ensemble.
     pub is_mixed: bool,
     /// In an answer: a session has expired that the learner does not know of yet, so its reports may have come too
     /// late.
     pub is_behind_expiry: bool,
-    /// The learner's, or the leader's.
+    /// The sender's ensemble identity.
     pub identity: Option<Identity>,
     /// In an answer: the leader logs each move of a session, and has a quorum confirm each `sync`.
     pub logs_moves: bool,
@@ -70,7 +70,7 @@ impl Terms {
 
     /// The sessions of [`Terms::answer_naming`].
     pub fn expiring_in(answer: &[u8]) -> Vec<SessionId> {
-        let (_, flags) = Stamp::cut(answer.get(ANSWER_BYTES + HEAD_BYTES..).unwrap_or_default());
+        let (_, flags) = Stamp::split(answer.get(ANSWER_BYTES + HEAD_BYTES..).unwrap_or_default());
         let (ids, _) = flags.get(FLAGS..).unwrap_or_default().as_chunks();
         ids.iter().map(|id| SessionId(i64::from_be_bytes(*id))).collect()
     }
@@ -104,7 +104,7 @@ impl Terms {
     fn read(data: &[u8], usual: usize) -> Option<Terms> {
         let r = &mut Reader::new(data.get(usual..).filter(|_| data.starts_with(&[0; 8]))?);
         let (age_ms, is_mixed, is_behind_expiry) = (u64::try_from(r.i32().ok()?).ok()?, r.bool().ok()?, r.bool().ok()?);
-        let (Stamp { identity, .. }, flags) = Stamp::cut(r.rest());
+        let (Stamp { identity, .. }, flags) = Stamp::split(r.rest());
         let [priority, reached_voters] =
             [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == QUESTION_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));

@@ -353,7 +353,7 @@ mod tests {
         assert_eq!(packet.to_bytes(), bytes, "{packet:?}");
         assert_eq!(cut(&bytes, MAX), Ok(Some((packet.clone(), bytes.len()))));
         for end in 0..bytes.len() {
-            assert_eq!(cut(&bytes[..end], MAX), Ok(None), "cut at {end}");
+            assert_eq!(cut(&bytes[..end], MAX), Ok(None), "truncated at {end}");
         }
         let mut longer = bytes.clone();
         longer.extend_from_slice(&bytes);
@@ -532,6 +532,6 @@ mod tests {
         assert!(verdict("ffffffff 00000001 00000000 ffffffff").is_err());
         assert!(verdict("ffffffff 00000001 00000009").is_err());
         assert_eq!(verdict("ffffffff 7fffffff 00000000 00000000 00000000 00000000"), Ok(None));
-        assert!(verdict("ffffffff fffffffe").is_ok_and(|cut| cut.unwrap().0.auth == Some([].into())));
+        assert!(verdict("ffffffff fffffffe").is_ok_and(|split| split.unwrap().0.auth == Some([].into())));
     }
 }

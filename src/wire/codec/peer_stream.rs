@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_come_out_as_they_went_in_however_they_are_cut() {
+    fn packets_come_out_as_they_went_in_however_they_are_split() {
         let packets = [
             request("::1", b"one"),
             Packet::bare(PacketKind::Ack, Zxid(7)),

@@ -35,7 +35,7 @@ pub fn may_begin(bytes: &[u8]) -> bool {
 /// A record's status and token, and how many bytes it took.
 type Record<'a> = (Status, &'a [u8], usize);
 
-/// Cuts a record off the front; `None` while it is not complete.
+/// Splits a record off the front; `None` while it is not complete.
 pub fn cut(bytes: &[u8], token_bytes_max: usize) -> Result<Option<Record<'_>>, Malformed> {
     let mut partial = Partial::new(bytes, token_bytes_max);
     match take(&mut partial) {

@@ -73,7 +73,7 @@ impl Stamp {
     }
 
     /// The stamp at the front of `bytes`, or an empty one, and what follows.
-    pub fn cut(bytes: &[u8]) -> (Stamp, &[u8]) {
+    pub fn split(bytes: &[u8]) -> (Stamp, &[u8]) {
         let read = || {
             let r = &mut Reader::new(bytes.strip_prefix(MAGIC)?);
             let (id, is_agreed, disputed) = (r.i64().ok()?, r.bool().ok()?, Zxid(r.i64().ok()?));
@@ -84,7 +84,7 @@ impl Stamp {
     }
 
     pub fn of_info(data: &[u8]) -> Stamp {
-        Stamp::cut(data.get(INFO_BYTES..).unwrap_or_default()).0
+        Stamp::split(data.get(INFO_BYTES..).unwrap_or_default()).0
     }
 
     /// The stamp of a notification without its frame, and what follows.
@@ -93,7 +93,7 @@ impl Stamp {
             let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
             rest.get(u32::from_be_bytes(*length) as usize..)
         };
-        Stamp::cut(behind_list().unwrap_or_default())
+        Stamp::split(behind_list().unwrap_or_default())
     }
 
     /// A framed notification, with this stamp behind it.

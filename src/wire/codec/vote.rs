@@ -61,7 +61,7 @@ impl Preamble {
         out.into()
     }
 
-    /// Cuts a preamble off the front of `bytes`. Returns it and its size; `None` while it is incomplete.
+    /// Splits a preamble off the front of `bytes`. Returns it and its size; `None` while it is incomplete.
     pub fn cut(bytes: &[u8]) -> Result<Option<(Preamble, usize)>, Malformed> {
         let mut partial = Partial::new(bytes, ADDRESSES_BYTES_MAX);
         match take_preamble(&mut partial) {
@@ -199,8 +199,8 @@ impl Notification {
     }
 }
 
-/// Cuts one notification off the front of `bytes`. Returns its payload, and its size with the length word; `None` while
-/// it is incomplete.
+/// Splits one notification off the front of `bytes`. Returns its payload, and its size with the length word; `None`
+/// while it is incomplete.
 ///
 /// Errors: the length is not in 1..=[`NOTIFICATION_BYTES_MAX`]. This ends the connection.
 pub fn cut(bytes: &[u8]) -> Result<Option<(&[u8], usize)>, Malformed> {
@@ -225,7 +225,7 @@ mod tests {
         let longer = [&bytes[..], b"more"].concat();
         assert_eq!(Preamble::cut(&longer), Ok(Some((preamble.clone(), bytes.len()))));
         for end in 0..bytes.len() {
-            assert_eq!(Preamble::cut(&bytes[..end]), Ok(None), "cut at {end}");
+            assert_eq!(Preamble::cut(&bytes[..end]), Ok(None), "truncated at {end}");
         }
     }
 

@@ -186,7 +186,7 @@ impl Election {
             Ok(theirs) if self.is_dynamic || theirs.same_members(&self.view) => {}
             Ok(_) => {
                 let config: String = text.chars().take(CONFIG_LOGGED_CHARS_MAX).collect();
-                tracing::error!(code = "RK3103", server = from.0, config, "a member has another list of members");
+                tracing::error!(code = "RK3103", server = from.0, config, "a member has a different member list");
             }
             Err(fault) => {
                 tracing::warn!(code = "RK3103", server = from.0, fault, "a member's configuration cannot be read")

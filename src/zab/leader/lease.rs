@@ -1,6 +1,6 @@
-//! The leader's lease: the last time at which a quorum is known to have followed it. Its own clients and those of its
-//! learners are served on that (`mail::Lease`). A leader that loses its quorum abdicates, so that the learners that
-//! still reach it are free to vote.
+//! The leader's lease: the last time at which a quorum is known to have followed it. All members' client leases derive
+//! from this time (`mail::Lease`). A leader that loses its quorum abdicates, so that the learners that still reach it
+//! are free to vote.
 
 use std::collections::VecDeque;
 
@@ -29,7 +29,7 @@ const EXPIRIES_MAX: usize = 16_384;
 #[derive(Debug, Default)]
 pub(super) struct QuorumLease {
     /// When a quorum last followed. By the driver's clock, which also runs while this server is paused.
-    led_at: Instant,
+    quorum_confirmed_at: Instant,
     /// Rounds of pings that no quorum has answered yet, and when they began.
     rounds: VecDeque<(u64, Instant)>,
     /// When a quorum was last active. By the clock of [`Learners::now`](crate::Learners::now), which skips our pauses.
@@ -38,12 +38,12 @@ pub(super) struct QuorumLease {
     next_check: Instant,
     /// The last proposal that expires a session.
     last_expiry: Zxid,
-    /// The latest expiries, oldest first, and the last one that is not among them.
+    /// The latest expiries, oldest first. `unnamed_expiry` is the newest one missing from this list.
     expiries: VecDeque<(Zxid, SessionId)>,
     unnamed_expiry: Zxid,
     /// How long a follower waits for a silent leader, if it has this server's settings.
     timeout_ms: u64,
-    /// A member of an earlier epoch that knows no leases may be serving clients.
+    /// A member without leases may still be serving clients under an earlier epoch.
     is_after_mixed: bool,
     relays_touches: bool,
     /// The learner that has asked to lead.
@@ -51,10 +51,10 @@ pub(super) struct QuorumLease {
 }
 
 impl QuorumLease {
-    /// `is_so` holds up to some zxid.
-    fn last_expiry_that(&self, is_so: impl Fn(Zxid) -> bool) -> Zxid {
-        let named = self.expiries.range(..self.expiries.partition_point(|(zxid, _)| is_so(*zxid))).next_back();
-        let unnamed = Some(self.unnamed_expiry).filter(|zxid| is_so(*zxid));
+    /// The last expiry for which `holds` is true. `holds` must be true up to some zxid, and false after it.
+    fn last_expiry_that(&self, holds: impl Fn(Zxid) -> bool) -> Zxid {
+        let named = self.expiries.range(..self.expiries.partition_point(|(zxid, _)| holds(*zxid))).next_back();
+        let unnamed = Some(self.unnamed_expiry).filter(|zxid| holds(*zxid));
         named.map(|(zxid, _)| *zxid).max(unnamed).unwrap_or(Zxid::ZERO)
     }
 }
@@ -62,7 +62,7 @@ impl QuorumLease {
 impl Leader {
     /// The last time at which a quorum is known to have followed this leader.
     pub fn led(&self) -> Instant {
-        self.lease.led_at
+        self.lease.quorum_confirmed_at
     }
 
     pub fn note_expiry(&mut self, zxid: Zxid) {
@@ -81,7 +81,7 @@ impl Leader {
         }
     }
 
-    /// A lost quorum is waited for at least so long.
+    /// Sets the minimum time to wait for a lost quorum.
     pub fn set_timeout(&mut self, timeout_ms: u64) {
         self.lease.timeout_ms = timeout_ms;
     }
@@ -94,17 +94,17 @@ impl Leader {
         self.lease.is_after_mixed = is_after_mixed;
     }
 
-    /// Whether a member that knows no leases may be serving clients anywhere.
+    /// Whether a member without leases may be serving clients anywhere.
     pub fn is_mixed(&self) -> bool {
         self.lease.is_after_mixed || self.learners.are_mixed()
     }
 
-    /// Takes over what the owner knows of the other members.
+    /// Adopts the caller's record of the other members' abilities.
     pub fn set_peers(&mut self, peers: Peers) {
         (self.lease.is_after_mixed, self.peers) = (!peers.are_all_leased, peers);
     }
 
-    /// The other members, with all that their links have shown by now.
+    /// Updates the members' abilities from their links, and returns them.
     pub fn review_peers(&mut self) -> &Peers {
         for (_, link) in self.learners.iter().filter(|(_, link)| self.views.lists(link.server)) {
             self.peers.note(link.server, link.reports.ability());
@@ -114,7 +114,7 @@ impl Leader {
         &self.peers
     }
 
-    /// From now on the next leader may go by the touches that this one relays.
+    /// From now on the next leader may rely on the touches that this one relays.
     pub fn on_touches_relayed(&mut self) {
         self.lease.relays_touches = true;
     }
@@ -140,10 +140,10 @@ impl Leader {
     /// A quorum has acknowledged NEWLEADER, which was sent at `since` or later.
     pub(super) fn begin_lease(&mut self, since: Instant, now: Instant) {
         self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
-        (self.lease.led_at, self.lease.quorum_seen_at) = (since, self.learners.now());
+        (self.lease.quorum_confirmed_at, self.lease.quorum_seen_at) = (since, self.learners.now());
     }
 
-    /// Starts a round of pings. Without the other of two voters, asks the oracle as well.
+    /// Starts a round of pings. If the other of two voters is absent, also asks the oracle.
     pub fn start_ping_round(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.ping(self.last_proposed, out);
         if self.is_established() {
@@ -164,7 +164,7 @@ impl Leader {
     pub(super) fn renew_lease(&mut self) {
         while let Some(&(_, at)) = self.lease.rounds.front().filter(|(round, _)| self.has_quorum_answered(*round, None))
         {
-            self.lease.led_at = at;
+            self.lease.quorum_confirmed_at = at;
             self.lease.rounds.pop_front();
         }
     }
@@ -173,9 +173,9 @@ impl Leader {
     pub(super) fn grant_lease(&mut self, link: LinkId, asked: Terms, now: Instant, out: &mut Vec<LeaderEffect>) {
         self.learners.on_lease_request(link, asked);
         let Some(learner) = self.learners.get(link) else { return };
-        // The learner's lease counts from its request, and it followed then. So it counts for the quorum.
-        let is_enough = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
-        let age_ms = if is_enough { 0 } else { now.micros_since(self.lease.led_at).div_ceil(1000) };
+        // The learner's lease starts at its request, when it was following. So the learner counts for the quorum.
+        let makes_quorum = self.is_quorum(learner.votes.then_some(learner.server), |_| false);
+        let age_ms = if makes_quorum { 0 } else { now.micros_since(self.lease.quorum_confirmed_at).div_ceil(1000) };
         let is_queued = |zxid: Zxid| zxid <= self.last_committed && !learner.syncs.is_holding(zxid);
         let queued = self.lease.last_expiry_that(is_queued);
         let (server, (told, least_age_ms)) = (learner.server, self.learners.overtake(link, queued));
@@ -230,8 +230,9 @@ impl Leader {
     /// may pause for garbage collection, so it counts until syncLimit ends its link.
     pub(super) fn check_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         // After a pause of this server its followers may have left, and its clients' leases are running out.
-        let is_deserted =
-            !self.has_oracle() && now.millis_since(self.lease.led_at) > SILENCE_MS_MAX && self.learners.have_all_left();
+        let is_deserted = !self.has_oracle()
+            && now.millis_since(self.lease.quorum_confirmed_at) > SILENCE_MS_MAX
+            && self.learners.have_all_left();
         if now >= self.lease.next_check || is_deserted {
             self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
             if !self.has_synced_quorum() && !self.defer_to_oracle(out) {

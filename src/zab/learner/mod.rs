@@ -49,7 +49,7 @@ pub enum LearnerEffect {
     },
     /// DIFF: keep the whole lineage. The transactions that follow continue it.
     Diff,
-    /// TRUNC: cut everything above `to`, then call [`Learner::on_truncated`].
+    /// TRUNC: truncate everything above `to`, then call [`Learner::on_truncated`].
     Truncate {
         to: Zxid,
     },
@@ -692,7 +692,7 @@ impl Learner {
     }
 
     fn leader_kind(&self) -> LeaderKind {
-        if self.leader_ability() == Ability::PlainZab { LeaderKind::Foreign } else { LeaderKind::Ringkeeper }
+        if self.leader_ability() == Ability::PlainZab { LeaderKind::PlainZab } else { LeaderKind::Ringkeeper }
     }
 
     /// Whether this learner would leave its leader now, had its timeout been set to `least_ms`.

@@ -33,7 +33,7 @@ pub enum LeaderKind {
     /// Grants leases, or has not shown otherwise yet.
     Ringkeeper,
     /// Has shown that it knows no leases, as Apache's.
-    Foreign,
+    PlainZab,
 }
 
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl LeaderTimeout {
     }
 
     pub fn limit_from(&self, least_ms: u64, leader: LeaderKind) -> u64 {
-        if let LeaderKind::Foreign = leader {
+        if let LeaderKind::PlainZab = leader {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
@@ -134,9 +134,9 @@ mod tests {
     }
 
     #[test]
-    fn a_ringkeeper_leader_times_out_soon_and_a_foreign_one_only_at_sync_limit() {
+    fn a_ringkeeper_leader_times_out_soon_and_a_plain_zab_one_only_at_sync_limit() {
         assert_eq!(after_pings(50).limit_ms(LeaderKind::Ringkeeper), 350);
-        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(LeaderKind::Foreign)), [10_000; 2]);
+        assert_eq!([50, 1_000].map(|every_ms| after_pings(every_ms).limit_ms(LeaderKind::PlainZab)), [10_000; 2]);
         assert_eq!(LeaderTimeout::new(10_000, at(0)).limit_ms(LeaderKind::Ringkeeper), 1_000);
     }
 

@@ -8,9 +8,9 @@
 //! is committed. A stretch starts to leave only when it is proven to be complete on disk; until then a snapshot can
 //! still replace it.
 //!
-//! If too much queues behind NEWLEADER, that part is dropped, and the synchronization is *cut short*: the learner
-//! stores what it has, connects again, and gets the rest from the journal. Each pass is shorter than the last one if the
-//! link is faster than the writes.
+//! If too much queues behind NEWLEADER, that part is dropped, and the synchronization is *shortened*: the learner
+//! stores what it has, connects again, and gets the rest from the journal. Each pass is shorter than the last one if
+//! the link is faster than the writes.
 
 use std::fmt;
 
@@ -129,8 +129,11 @@ impl Learners {
     pub(crate) fn on_new_leader_ack<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) -> bool {
         let Some(learner) = self.links.get_mut(&link) else { return false };
         learner.stage = LinkStage::Acked;
-        if learner.is_cut_short {
-            tracing::info!(server = %learner.server, "a learner fell behind during its synchronization, and connects again for the rest");
+        if learner.is_shortened {
+            tracing::info!(
+                server = %learner.server,
+                "a learner fell behind during its synchronization, and connects again for the rest"
+            );
             self.remove(link);
             out.push(MasterEffect::Close { link }.into());
         }
@@ -162,7 +165,7 @@ impl Learners {
     pub fn on_stretch_refused(&mut self, link: LinkId, now: Instant) {
         let now = self.clock.advance(now);
         if let Some(learner) = self.links.get_mut(&link) {
-            (learner.backlog, learner.is_cut_short) = (None, false);
+            (learner.backlog, learner.is_shortened) = (None, false);
             learner.stage = LinkStage::Promised;
             learner.last_seen = now;
         }

@@ -111,7 +111,7 @@ pub(crate) struct LearnerLink {
     /// A synchronization that is not sent yet, and the packets that wait behind it.
     pub(super) backlog: Option<Backlog>,
     /// Its backlog has overflowed, so it gets nothing behind NEWLEADER, and connects again.
-    pub is_cut_short: bool,
+    pub is_shortened: bool,
     /// It has had a backlog, and has not read all of it yet.
     pub(super) is_catching_up: bool,
     /// From its first lease on.
@@ -160,7 +160,7 @@ impl LearnerLink {
             sync_not_before: None,
             last_zxid: Zxid::ZERO,
             backlog: None,
-            is_cut_short: false,
+            is_shortened: false,
             is_catching_up: false,
             send_queue: None,
             round_trip: RoundTrip::default(),
@@ -181,7 +181,7 @@ impl LearnerLink {
 
     /// Whether the learner gets the broadcast, which it does once its synchronization is queued.
     pub(super) fn is_fed(&self) -> bool {
-        self.stage >= LinkStage::Syncing && !self.is_cut_short
+        self.stage >= LinkStage::Syncing && !self.is_shortened
     }
 
     pub(super) fn is_syncing(&self, kind: SyncKind) -> bool {
@@ -211,8 +211,8 @@ impl LearnerLink {
         match (&mut self.send_queue, &mut self.backlog) {
             (Some(queue), _) => queue.push(bytes, self.last_bytes_at, effects_of(link, out)),
             (None, Some(backlog)) => {
-                self.is_cut_short |= !backlog.push(bytes);
-                !self.is_cut_short || mark("a synchronization is cut short")
+                self.is_shortened |= !backlog.push(bytes);
+                !self.is_shortened || mark("a synchronization is shortened")
             }
             (None, None) => {
                 out.push(MasterEffect::Send { link, bytes }.into());

@@ -1,7 +1,7 @@
 //! The links to this server's learners: what each is sent, in which order, and how long it may be silent.
 //!
-//! A leader has followers and observers, and an observer master has observers; their links work alike. This module cuts
-//! bytes into packets, sends a synchronization as fast as the learner reads with the broadcast queued behind it
+//! A leader has followers and observers, and an observer master has observers; their links work alike. This module
+//! splits bytes into packets, sends a synchronization as fast as the learner reads with the broadcast queued behind it
 //! (`backlog.rs`), and drops silent links. It does not know who may follow, or what is proposed and committed.
 //!
 //! Source: ZK: LearnerMaster, LearnerHandler (spec: quorum 8 to 10).
@@ -237,7 +237,7 @@ impl Learners {
             && ended.stage >= LinkStage::Waiting
             && let Some(left_out) = self.log_throttle.allow(self.clock.now())
         {
-            tracing::info!(server = %ended.server, left_out, "learner gone");
+            tracing::info!(server = %ended.server, left_out, "learner disconnected");
         }
     }
 
@@ -245,7 +245,14 @@ impl Learners {
     pub fn drop_link<E: From<MasterEffect>>(&mut self, link: LinkId, why: &str, out: &mut Vec<E>) {
         if let Some(dropped) = self.remove(link) {
             if let Some(left_out) = self.log_throttle.allow(self.clock.now()) {
-                tracing::warn!(code = "RK3102", server = %dropped.server, from = %dropped.from, why, left_out, "learner dropped");
+                tracing::warn!(
+                    code = "RK3102",
+                    server = %dropped.server,
+                    from = %dropped.from,
+                    why,
+                    left_out,
+                    "learner dropped"
+                );
             }
             out.push(MasterEffect::Close { link }.into());
         }

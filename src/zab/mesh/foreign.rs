@@ -44,7 +44,7 @@ impl Mesh {
             tracing::error!(
                 code = "RK3207",
                 server = %from, %theirs, here = %own.id,
-                "a server has the data of another ensemble than this one: neither counts the other's vote"
+                "a server has the data of another ensemble: neither counts the other's vote"
             );
         }
         match now < foreign.pauses_until {

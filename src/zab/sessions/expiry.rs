@@ -4,15 +4,15 @@
 use ringkeeper_wire::base::limits::LEASE_FLOOR_MS;
 use ringkeeper_wire::marks::mark;
 
-/// A member counts a quorum's confirmation only up to so long after the touches that a quorum is known to have.
+/// How far a lease's quorum confirmation may run ahead of the touches that a quorum is known to have.
 pub const UNSHARED_MS_MAX: u64 = 1_000;
 
-/// Whose knowledge a session's last touch is.
+/// The source of a session's last known touch.
 #[derive(Clone, Copy, Debug)]
 pub enum KnownTo {
-    /// This leader's, in its own epoch. Members without leases may serve for `unleased_ms` longer than others.
+    /// This leader, in its own epoch. Members without leases may serve for `unleased_ms` longer than others.
     Leader { unleased_ms: u64 },
-    /// A quorum's, from earlier epochs. Their leaders may have known of later touches.
+    /// A quorum's records of earlier epochs, whose leaders may have known of later touches.
     Quorum,
 }
 

@@ -1,4 +1,4 @@
-//! The hold: a member that is in no epoch keeps its clients, until a deadline, for an epoch in which they can go on.
+//! The hold: between epochs, a member keeps its clients connected until it can serve them again or a deadline passes.
 
 use std::ops::RangeInclusive;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::lease::Terms;
 
-/// The most that a peer has shown. Each ability includes those before it.
+/// The highest protocol level that a peer has shown. Each ability includes those before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub enum Ability {
     #[default]
@@ -64,7 +64,7 @@ impl Peers {
         self.has_met_plain_zab |= ability == Ability::PlainZab;
     }
 
-    /// Takes a leader's word on the whole ensemble, from the terms of a lease.
+    /// Updates the whole ensemble's abilities from the terms of a leader's lease.
     pub fn on_lease(&mut self, terms: Option<Terms>, voters: impl Iterator<Item = ServerId>) {
         self.are_all_leased = terms.is_some_and(|terms| !terms.is_mixed);
         match terms.is_some_and(|terms| terms.has_keeper_writes) {

@@ -1,4 +1,4 @@
-//! Keeps bulk data from delaying the proofs of life on a quorum link (`sessions.md`, rules L6 and L7).
+//! Keeps bulk data from delaying pings and leases on a quorum link (`sessions.md`, rules L6 and L7).
 //!
 //! The driver sends in order, so it gets only one window of ordered packets at a time. The rest waits here, and what
 //! the owner sends directly overtakes it.
@@ -90,7 +90,7 @@ impl SendQueue {
         }
     }
 
-    /// The commits up to `pushed` have been pushed. Returns up to where none of them can be overtaken any more.
+    /// Notes that all commits up to `pushed` are queued or sent. Returns the last one that cannot be overtaken.
     pub fn sent_through(&mut self, pushed: Zxid) -> Zxid {
         match self.waiting.back_mut() {
             Some(last) if mark("a lease names the expiries that it overtakes") => last.through = pushed,

@@ -17,38 +17,39 @@ use ringkeeper_wire::marks::mark;
 
 use super::{KnownTo, earliest_expiry};
 
-/// A touch so soon after the recorded one is not recorded. Also the interval of empty relays, and of checks for expiry.
+/// Touches closer together than this are recorded once. Also the interval of empty relays and of expiry checks.
 const GRAIN_MS: i64 = 250;
 
-/// A longer time without a quorum does not count as any client's silence.
+/// A quorum outage longer than this does not count towards session timeouts.
 const GAP_MS_MAX: i64 = 500;
 
-/// A leader that has not got complete records from a quorum by then restarts all timeouts.
+/// How long a new leader waits for complete records from a quorum before it restarts all timeouts.
 const GATHER_MS: i64 = 2_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Touch {
     at: i64,
-    /// The longest that any connection of the session has had.
+    /// The longest timeout that any connection of the session has had.
     timeout_ms: i32,
 }
 
-/// What a member says of its record.
+/// How complete a member's record is.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-struct Standing {
-    /// The record has all that a leader with a quorum knew then, and this member has supported no leader since.
+struct Coverage {
+    /// When the record last had all touches known to a leader with a quorum. Cleared on joining a leader.
     complete_at: Option<i64>,
-    /// The end of the last quorum link to each member. Under its own id: it cannot tell whom it served before then.
+    /// When each member last had a quorum link to this one. This member's own entry is the time before which its
+    /// contacts are unknown.
     contacts: BTreeMap<ServerId, i64>,
 }
 
-/// What a leader adds to its record.
+/// The state of one term as leader.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Term {
     began: i64,
-    /// The time without a quorum before that.
+    /// How long there was no quorum before `began`.
     gap_ms: i64,
-    summaries: BTreeMap<ServerId, Standing>,
+    summaries: BTreeMap<ServerId, Coverage>,
     /// The links that get relays, and whether each has got the whole record.
     voters: BTreeMap<LinkId, bool>,
     unsent: Vec<SessionId>,
@@ -63,10 +64,10 @@ type Voters<'a> = &'a dyn Fn(ServerId) -> bool;
 /// What a leader knows at a tick.
 pub struct Ensemble<'a> {
     /// The last time at which a quorum followed.
-    pub led: Instant,
+    pub quorum_confirmed_at: Instant,
     pub is_quorum: &'a dyn Fn(Voters<'_>) -> bool,
     /// No learner is known to lack [`Ability::SharesTouches`](super::Ability::SharesTouches).
-    pub do_all_share: bool,
+    pub all_share_touches: bool,
     /// See [`Peers::are_all_leased`](super::Peers::are_all_leased).
     pub are_all_leased: bool,
 }
@@ -75,7 +76,7 @@ pub struct Ensemble<'a> {
 pub struct TouchRecord {
     me: ServerId,
     touches: BTreeMap<SessionId, Touch>,
-    standing: Standing,
+    coverage: Coverage,
     /// `complete_at` from before the present leader, for the summary.
     was_complete_at: Option<i64>,
     term: Option<Term>,
@@ -96,8 +97,8 @@ fn ago(age_ms: i32, now: Instant) -> i64 {
 // On every member.
 impl TouchRecord {
     pub fn new(me: ServerId, now: Instant) -> TouchRecord {
-        let standing = Standing { complete_at: None, contacts: BTreeMap::from([(me, ms(now))]) };
-        TouchRecord { me, touches: BTreeMap::new(), standing, was_complete_at: None, term: None }
+        let coverage = Coverage { complete_at: None, contacts: BTreeMap::from([(me, ms(now))]) };
+        TouchRecord { me, touches: BTreeMap::new(), coverage, was_complete_at: None, term: None }
     }
 
     pub fn touch(&mut self, session: SessionId, timeout_ms: i32, at: Instant) {
@@ -128,12 +129,12 @@ impl TouchRecord {
 
     /// `server` may have served clients until now, on a lease that this member has helped to give.
     pub fn note_contact(&mut self, server: ServerId, now: Instant) {
-        self.standing.contacts.insert(server, ms(now));
+        self.coverage.contacts.insert(server, ms(now));
     }
 
-    /// This member is about to count for a leader's quorum, and lacks that leader's touches.
+    /// Marks the record incomplete: this member is joining a leader's quorum, and lacks that leader's touches.
     pub fn on_joining(&mut self) {
-        self.was_complete_at = self.standing.complete_at.take();
+        self.was_complete_at = self.coverage.complete_at.take();
     }
 
     /// Forgets ended sessions, once they are many. A relay may overtake the creation of its session, so a voter
@@ -151,16 +152,17 @@ impl TouchRecord {
     }
 
     pub fn summary(&self, now: Instant) -> Touches {
-        let contacts = self.standing.contacts.iter().map(|(server, at)| (*server, age(*at, now))).collect();
+        let contacts = self.coverage.contacts.iter().map(|(server, at)| (*server, age(*at, now))).collect();
         let complete_age_ms = self.was_complete_at.map(|at| age(at, now));
         self.list(self.touches.keys(), ListEnd { complete_age_ms, contacts }, now)
     }
 
-    /// `led`: of this member's lease. A relay that has waited in a socket must not hide a time without a quorum.
-    pub fn on_relay(&mut self, relay: &Touches, led: Instant, now: Instant) {
+    /// Merges a relay from the leader. The lease's `quorum_confirmed_at` caps the record's completeness, so that a
+    /// delayed relay cannot hide a quorum outage.
+    pub fn on_relay(&mut self, relay: &Touches, quorum_confirmed_at: Instant, now: Instant) {
         self.merge_all(relay, now);
         if let Some(end) = &relay.end {
-            self.standing.complete_at = end.complete_age_ms.map(|age_ms| ago(age_ms, now).min(ms(led)));
+            self.coverage.complete_at = end.complete_age_ms.map(|age_ms| ago(age_ms, now).min(ms(quorum_confirmed_at)));
         }
     }
 }
@@ -169,7 +171,7 @@ impl TouchRecord {
 impl TouchRecord {
     pub fn begin_term(&mut self, now: Instant) {
         assert!(self.term.is_none(), "a term begins before the last one has ended");
-        let summaries = BTreeMap::from([(self.me, self.standing.clone())]);
+        let summaries = BTreeMap::from([(self.me, self.coverage.clone())]);
         self.term = Some(Term { began: ms(now), summaries, ..Term::default() });
         self.on_joining();
     }
@@ -184,20 +186,20 @@ impl TouchRecord {
         let (Some(term), Some(end)) = (&mut self.term, &summary.end) else { return };
         let contacts = end.contacts.iter().map(|(server, age_ms)| (*server, ago(*age_ms, now))).collect();
         let complete_at = end.complete_age_ms.map(|age_ms| ago(age_ms, now));
-        term.summaries.insert(from, Standing { complete_at, contacts });
+        term.summaries.insert(from, Coverage { complete_at, contacts });
         voter.into_iter().for_each(|link| _ = term.voters.entry(link).or_default());
     }
 
     /// Makes the record complete, and keeps it so.
     pub fn advance(&mut self, ensemble: &Ensemble<'_>, table: &SessionTable, now: Instant) {
         let Some(term) = &mut self.term else { return };
-        let led = ms(ensemble.led);
+        let quorum_confirmed_at = ms(ensemble.quorum_confirmed_at);
         let complete_at = |id| term.summaries.get(&id).and_then(|it| it.complete_at);
-        if !ensemble.do_all_share {
+        if !ensemble.all_share_touches {
             term.summaries.values_mut().for_each(|it| it.complete_at = None);
-            (self.standing.complete_at, term.inherited) = (None, Vec::new());
-        } else if let Some(before) = self.standing.complete_at {
-            self.skip_gap(before, led.max(before));
+            (self.coverage.complete_at, term.inherited) = (None, Vec::new());
+        } else if let Some(before) = self.coverage.complete_at {
+            self.skip_gap(before, quorum_confirmed_at.max(before));
         } else if ms(now) <= term.began + GATHER_MS
             && (ensemble.is_quorum)(&|id| complete_at(id).is_some())
             && mark("silence carries across epochs")
@@ -218,13 +220,14 @@ impl TouchRecord {
             for (session, opened_ms) in table.iter() {
                 self.touch(session, table.longest_timeout_ms(session).unwrap_or(0).max(opened_ms), now);
             }
-            self.standing.complete_at = Some(led);
+            self.coverage.complete_at = Some(quorum_confirmed_at);
         }
     }
 
-    /// The record is complete at `to`. No quorum is known to have worked since `from`.
+    /// Marks the record complete at `to`. After a long quorum outage since `from`, moves the touches later by its
+    /// length.
     fn skip_gap(&mut self, from: i64, to: i64) {
-        self.standing.complete_at = Some(to);
+        self.coverage.complete_at = Some(to);
         if to - from > GAP_MS_MAX && mark("an outage is nobody's silence") {
             self.touches.values_mut().for_each(|it| it.at = it.at.max(to.min(it.at + to - from)));
             self.term.iter_mut().flat_map(|term| term.voters.values_mut()).for_each(|has_all| *has_all = false);
@@ -234,7 +237,7 @@ impl TouchRecord {
     /// The relays that are due, for the links that are still open.
     pub fn take_relays(&mut self, is_open: impl Fn(LinkId) -> bool, now: Instant) -> Vec<(LinkId, Touches)> {
         let Some(mut term) = self.term.take() else { return Vec::new() };
-        let end = ListEnd { complete_age_ms: self.standing.complete_at.map(|at| age(at, now)), contacts: Vec::new() };
+        let end = ListEnd { complete_age_ms: self.coverage.complete_at.map(|at| age(at, now)), contacts: Vec::new() };
         let is_due = !term.unsent.is_empty() || ms(now) >= term.relayed_at + GRAIN_MS;
         let is_complete = end.complete_age_ms.is_some();
         term.voters.retain(|link, _| is_open(*link));
@@ -252,10 +255,10 @@ impl TouchRecord {
         relays
     }
 
-    /// Takes the inherited sessions that may end. The members of this epoch have reported all touches before `through`,
-    /// but for those that have gone silent and may have served until `stopped`.
+    /// Takes the inherited sessions that may expire. This epoch's members have reported all touches before `through`,
+    /// except silent members, which may have served until `stopped`.
     pub fn take_expired(&mut self, through: Instant, stopped: Option<Instant>) -> Vec<SessionId> {
-        let (Some(term), Some(complete_at)) = (&mut self.term, self.standing.complete_at) else { return Vec::new() };
+        let (Some(term), Some(complete_at)) = (&mut self.term, self.coverage.complete_at) else { return Vec::new() };
         let through = ms(through).min(complete_at);
         if term.inherited.is_empty() || through < term.checked_at + GRAIN_MS {
             return Vec::new();

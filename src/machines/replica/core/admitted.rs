@@ -1,9 +1,10 @@
 //! Which transactions may enter the log. One rule holds for all of them, however they come about.
 //!
 //! A transaction may be much longer than the request it comes from: bytes that are no UTF-8 become three each, the ACL
-//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Apache's followers refuse what
-//! is longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to them again. So
-//! the limit is checked on the transaction, not on the request, and nothing is logged unchecked (ZOOKEEPER-4306).
+//! scheme `auth` becomes all identities of the client, a session that ends lists its ephemerals. Apache's followers
+//! refuse what is longer than `jute.maxbuffer` and its extra size allow, and leave; the next leader would send it to
+//! them again. So the limit is checked on the transaction, not on the request, and nothing is logged unchecked
+//! (ZOOKEEPER-4306).
 
 use ringkeeper_state::mail::metrics::{Counter, Limit};
 use ringkeeper_wire::base::{ErrorCode, Now, SessionId};
@@ -55,7 +56,7 @@ impl Core {
                 %session,
                 left_out,
                 bytes_max = self.settings.record_bytes_max,
-                "a client's write is refused: as a transaction it is longer than the members of an ensemble take; if it \
+                "a client's write is refused: its transaction is too large for the ensemble's members; if it \
                  is wanted, raise jute.maxbuffer on all of them"
             );
         }
@@ -68,7 +69,8 @@ impl Core {
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
             tracing::warn!(
                 code = "RK4007", %session, left_out,
-                "a client's recursive removal is refused: see ringkeeper.maxMultiOperations and jute.maxbuffer"
+                "a client's recursive removal is refused as too large: see ringkeeper.maxMultiOperations and \
+                 jute.maxbuffer"
             );
         }
     }
@@ -77,7 +79,13 @@ impl Core {
     pub fn on_multi_too_long(&mut self, session: SessionId, operations: usize, now: Now) -> ErrorCode {
         self.telemetry.metrics.meet(Limit::Multi);
         if let Some(left_out) = self.refusal_log.allow(now.mono) {
-            tracing::warn!(code = "RK4007", %session, operations, left_out, "a client's multi is refused: see ringkeeper.maxMultiOperations");
+            tracing::warn!(
+                code = "RK4007",
+                %session,
+                operations,
+                left_out,
+                "a client's multi has too many operations: see ringkeeper.maxMultiOperations"
+            );
         }
         ErrorCode::MarshallingError
     }

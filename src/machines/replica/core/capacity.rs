@@ -145,8 +145,8 @@ impl Capacity {
                 tree_mib,
                 limit_mib,
                 znodes,
-                "the tree is near its limit, at which writes that make it larger are refused. Delete znodes, or give the server \
-                 more memory (ringkeeper.treeMemoryMb)"
+                "the tree is near its memory limit, where writes that grow it are refused. Delete znodes, or give the \
+                 server more memory (ringkeeper.treeMemoryMb)"
             );
         }
     }

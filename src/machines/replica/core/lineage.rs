@@ -33,7 +33,7 @@ pub enum LineageState {
     #[default]
     Same,
     /// The driver is reading the state to go on with from disk ([`Effects::reload`]), or rewinding the journal
-    /// (`cut.rs`). The journal begins no write meanwhile.
+    /// (`truncation.rs`). The journal begins no write meanwhile.
     Reading,
     Apart,
     Writing(Replaced),
@@ -95,7 +95,8 @@ impl Storage {
         }
     }
 
-    /// To be called right before [`DiskHandler::publish`], if the new lineage takes away something that the one on disk has.
+    /// To be called right before [`DiskHandler::publish`], if the new lineage takes away something that the one on disk
+    /// has.
     pub fn set_lineage_aside(&self, out: &mut Effects) {
         if !self.is_damaged() {
             out.disk.push(DiskEffect::SetAsideHistory { below: self.journal.next_floor() });
@@ -238,7 +239,8 @@ impl DiskHandler<'_> {
         self.write_next(now, out);
     }
 
-    /// As [`DiskHandler::publish`], for a lineage that has all committed transactions of the one on disk. These stay readable.
+    /// As [`DiskHandler::publish`], for a lineage that has all committed transactions of the one on disk. These stay
+    /// readable.
     pub fn publish_continuation(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         let mut earlier = self.storage.reach();
         // The beginning of a truncated epoch may be noted as committed. The history must not look for records up to it.

@@ -12,7 +12,6 @@
 mod admitted;
 mod audit;
 mod capacity;
-pub mod cut;
 mod expiry_clock;
 #[cfg(test)]
 mod grid;
@@ -30,6 +29,7 @@ mod space;
 mod storage;
 mod survey;
 mod telemetry;
+pub mod truncation;
 mod waiting;
 
 pub use admitted::Admitted;

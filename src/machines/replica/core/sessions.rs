@@ -29,7 +29,7 @@ impl Core {
             return self.answer_now(connect.origin, AnswerKind::Hangup, out);
         }
         if connect.last_zxid_seen > self.zxids.committed {
-            // Not "proposed": what only runs ahead in memory must not be promised to anybody.
+            // Compared with the committed zxid, because proposals may still be lost.
             return self.answer_now(connect.origin, AnswerKind::Behind, out);
         }
         self.connect(connect, now);
@@ -67,7 +67,7 @@ impl Core {
         self.answer_now(origin, AnswerKind::Hangup, out);
     }
 
-    /// The transaction `zxid` is about to open or end the session, and may be cut later.
+    /// Saves the session's state before transaction `zxid` opens or closes it, in case that is truncated.
     pub fn note_session_before(&mut self, zxid: Zxid, session: SessionId) {
         if self.proposals.are_wanted {
             self.sessions.uncommitted.push_back((zxid, session, self.sessions.table.timeout_ms(session)));
@@ -84,8 +84,7 @@ impl Core {
         self.waiting.push(Entry { zxid, changes, answer });
     }
 
-    /// The session's client is on this connection now. If it was on another one of this server, that one is closed
-    /// (parity SE-23).
+    /// Moves the session to `owner`, and closes its previous connection on this server (parity SE-23).
     pub fn give_session(&mut self, session: SessionId, owner: Owner) {
         if let Some(Owner::Conn(before)) = self.sessions.table.owner(session)
             && owner != Owner::Conn(before)
@@ -95,8 +94,8 @@ impl Core {
         self.sessions.table.set_owner(session, Some(owner));
     }
 
-    /// Logs that a session has a new connection, for the members that keep theirs through an election. To other servers
-    /// it is a request that has failed, with an xid that no request has.
+    /// Logs a session's move, for members that keep their connections through an election. Other servers see a failed
+    /// request with an xid that no client uses.
     pub fn log_move(&mut self, session: SessionId, now: Now) {
         let header = self.next_header(session, MOVE_XID, now.wall);
         self.log(&header, &Admitted::error(ErrorCode::SessionMoved), None, now);
@@ -121,7 +120,7 @@ impl Core {
         self.waiting.push(Entry { zxid, changes, answer: owner.map(|to| Answer { to, kind: told }) });
     }
 
-    /// A session's end with the list of what it deletes; `None` if nobody wants the list, or it is too long.
+    /// A closeSession that lists the session's ephemerals; `None` if that is disabled, or the list is too long.
     fn list_ephemerals(&self, session: SessionId) -> Option<Admitted<'static>> {
         if !self.settings.close_session_lists_ephemerals {
             return None;
@@ -144,8 +143,7 @@ impl Core {
         if self.storage.failed {
             return;
         }
-        // Thousands may fall silent together, and each may own thousands of znodes: some end in this tick, others in
-        // the next.
+        // Limit the work per tick: thousands of sessions may expire together, each with thousands of znodes.
         let mut left = self.settings.znodes_at_once;
         while left > 0
             && let Some(session) = self.sessions.table.next_expired(through)
@@ -195,7 +193,7 @@ impl Sessions {
         }
     }
 
-    /// Goes on with the sessions of another state.
+    /// Replaces the sessions with those of `state`.
     pub fn adopt(&mut self, state: &State, tick_ms: u64) {
         self.table = table_of(state, tick_ms, &self.clock);
         self.uncommitted.clear();
@@ -203,7 +201,7 @@ impl Sessions {
         self.ids.note_all(&state.highest_ids);
     }
 
-    /// An id for a new session. Never that of a live one, whoever has made it.
+    /// An id that no live session has, whichever server issued it.
     pub fn new_id(&mut self) -> SessionId {
         loop {
             let session = self.ids.next();

@@ -34,7 +34,7 @@ impl Progress {
     fn add(&mut self, zxid: Zxid, now: Instant) {
         match self.0.back() {
             Some((last, _)) if *last == zxid => return,
-            Some((last, _)) if *last > zxid => self.0.clear(), // The lineage was cut.
+            Some((last, _)) if *last > zxid => self.0.clear(), // The lineage was truncated.
             _ if self.0.len() == PROGRESS_MARKS_MAX => drop(self.0.pop_front()),
             _ => {}
         }

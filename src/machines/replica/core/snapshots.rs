@@ -66,7 +66,8 @@ enum ReadBack {
 /// How long a purge for room waits after a snapshot could not be read, in milliseconds.
 const CHECK_AGAIN_MS: u64 = 5_000;
 
-/// A purge for room thins the snapshots before the retained ones to so many. The history shrinks by one of them at a time.
+/// A purge for room thins the snapshots before the retained ones to so many. The history shrinks by one of them at a
+/// time.
 const OLDER_KEPT: usize = 4;
 
 /// The result of one step of a purge for room.
@@ -487,8 +488,8 @@ impl Storage {
             tracing::error!(
                 code = "RK2103",
                 %zxid,
-                "a snapshot is bad: it is not counted, and older ones are kept in its place. If the next ones are bad, too, \
-                 the memory or the disk of this machine fails: restart this server, it reads its state anew"
+                "a snapshot is damaged, so older ones are kept in its place. If the next ones are damaged too, \
+                 this machine's memory or disk is failing: restart this server to reload its state"
             );
         }
     }
@@ -556,7 +557,7 @@ impl Storage {
     }
 
     /// Deletes the files that the newest `retain_count` whole snapshots and the history do not need, snapshots
-    /// before journal segments. Up to `committed` no leader will ever cut the lineage.
+    /// before journal segments. Up to `committed` no leader will ever truncate the lineage.
     pub fn purge_when_due(&mut self, committed: Zxid, now: Now, out: &mut Effects) {
         if !self.lineage.is_same() {
             return; // The files are the old lineage's. They are deleted when the new one is on disk.

@@ -61,10 +61,10 @@ const DIRECTORIES: [&str; 2] = ["dataDir", "dataLogDir"];
 /// The measures for making room that the server's role allows at this moment.
 #[derive(Clone, Copy)]
 pub struct SpacePolicy {
-    /// Up to here no leader will cut the lineage. `None`: no file may go.
+    /// Up to here no leader will truncate the lineage. `None`: no file may go.
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
-    /// The journal ends in an epoch that is not adopted yet. If it stays so, it takes a snapshot to cut that end off.
+    /// The journal ends in an epoch that is not adopted yet. If it stays so, it takes a snapshot to truncate that end.
     pub is_unadopted: bool,
 }
 

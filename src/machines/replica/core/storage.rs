@@ -1,14 +1,15 @@
-//! The journal and the snapshots of a replica. `snapshots.rs`, `space.rs` and `lineage.rs` have the rest of their methods.
+//! The journal and the snapshots of a replica. `snapshots.rs`, `space.rs` and `lineage.rs` have the rest of their
+//! methods.
 
 use ringkeeper_state::journal::{BatchId, Durable, Journal};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::Now;
 
-use super::cut::Rewinding;
 use super::sessions::Sessions;
 use super::snapshots::Snapshots;
 use super::telemetry::Telemetry;
+use super::truncation::Rewinding;
 use super::{Core, LineageState, Unreadable, Zxids};
 use crate::replica::{Effects, Halt, Settings};
 
@@ -20,7 +21,7 @@ pub struct Storage {
     pub lineage: LineageState,
     /// How often the lineage in memory was replaced. A change invalidates snapshot tickets.
     pub replacements: u64,
-    /// The driver knows [`RewindOrder`](super::cut::RewindOrder).
+    /// The driver knows [`RewindOrder`](super::truncation::RewindOrder).
     pub can_rewind: bool,
     pub(super) rewinding: Option<Rewinding>,
     /// Files that a start could not read, until there is a lineage to take their place.

@@ -124,7 +124,7 @@ impl ReleaseQueue {
     }
 
     /// Drops the entries behind `zxid`, and returns their answers.
-    pub fn cut_behind(&mut self, zxid: Zxid) -> Vec<(Zxid, Answer)> {
+    pub fn truncate_after(&mut self, zxid: Zxid) -> Vec<(Zxid, Answer)> {
         let entries = self.entries.split_off(self.entries.partition_point(|entry| entry.zxid <= zxid));
         self.audit_records.retain(|(of, _)| *of <= zxid);
         let syncs = self.overtaken.split_off(self.overtaken.partition_point(|(write, _)| *write <= zxid));

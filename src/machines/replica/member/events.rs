@@ -151,7 +151,7 @@ impl Member {
     /// The driver has carried a [`RewindOrder`](crate::replica::RewindOrder) out.
     pub fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
         turn.core.on_rewound(outcome, turn.out);
-        self.handle(turn, Member::go_on_behind_cut);
+        self.handle(turn, Member::finish_truncation);
         self.handle(turn, Member::look_when_at_rest);
     }
 
@@ -251,7 +251,7 @@ impl Member {
                     cx.steps.learner(|out| self.role.learner().on_bytes(bytes, now, out));
                     self.receive_writer_notes(cx);
                     for relay in self.role.learner().take_relays() {
-                        self.leases.touches.on_relay(&relay, self.leases.led(), now);
+                        self.leases.touches.on_relay(&relay, self.leases.quorum_confirmed_at(), now);
                     }
                 }
                 Some(LinkKind::Early { .. }) => {

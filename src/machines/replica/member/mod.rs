@@ -108,7 +108,7 @@ pub struct Member {
     stalls: DiskStalls,
     diagnostics: Diagnostics,
     pub(super) epochs: EpochFiles,
-    /// The disk may be voted with: it is not damaged, nor cut or lost in a way that only a leader can mend.
+    /// The disk may be voted with: it is not damaged, nor truncated or lost in a way that only a leader can mend.
     pub(super) may_vote: bool,
     /// The disk was empty at the start, and no epoch has been adopted since. See
     /// [`EmptyDisk::MayBeNew`].
@@ -116,8 +116,8 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member that has read its disk. `recent`: the last logged transactions, for learners that lack them. Call it before shards
-    /// copy the tree.
+    /// A member that has read its disk. `recent`: the last logged transactions, for learners that lack them. Call it
+    /// before shards copy the tree.
     pub fn start(
         settings: EnsembleSettings,
         epochs: CheckedEpochs,

@@ -122,7 +122,7 @@ impl Member {
             trouble: match self.stalls.is_stalled() {
                 _ if core.storage.snapshots.space.is_full() => Some(DISK_FULL),
                 true => Some("the server's disk does not answer"),
-                false => (is_serving && self.leases.is_out_of_touch(now.mono))
+                false => (is_serving && self.leases.is_quorum_overdue(now.mono))
                     .then_some("the server has lost touch with the quorum"),
             },
         }

@@ -18,19 +18,19 @@ pub struct Epochs {
     pub current_tmp: Option<i64>,
 }
 
-/// The epochs a member goes on with.
+/// The epochs that a member starts with.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CheckedEpochs {
     pub accepted: i64,
     pub current: i64,
-    /// The lineage is that of an epoch currentEpoch does not vouch for: the member goes on as one without data
-    /// (zxid -1 in votes and ACKEPOCH) until a leader has given it a lineage.
+    /// The data is from a later epoch than currentEpoch. The member acts as if it had no data (zxid -1 in votes and
+    /// ACKEPOCH) until it has synchronized with a leader.
     pub is_ahead: bool,
     /// The files to write, in this order: those that were missing, and an epoch adopted from an interrupted write.
     pub write: Vec<(EpochFile, i64)>,
 }
 
-/// The advice for an epoch file that holds nonsense.
+/// The advice for an invalid epoch file.
 pub const REPAIR: &str = "empty this server's data directory, other members will fill it again. If every member says so, \
                           stop them all, write the highest currentEpoch that makes sense into currentEpoch and \
                           acceptedEpoch of each, and start them again";
@@ -62,9 +62,9 @@ impl std::error::Error for EpochError {}
 
 /// Checks the epoch files against the epoch that the snapshots vouch for (0: none) and the last zxid on disk
 /// ([`Zxid::ZERO`] on an empty one).
-pub fn check_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<CheckedEpochs, EpochError> {
-    let of_history = last_zxid.epoch();
-    let least = of_history.max(vouched);
+pub fn check_epochs(epochs: &Epochs, snapshot_epoch: i64, last_zxid: Zxid) -> Result<CheckedEpochs, EpochError> {
+    let data_epoch = last_zxid.epoch();
+    let least = data_epoch.max(snapshot_epoch);
     let mut write = Vec::new();
     let in_range = |file, epoch: Option<i64>| match epoch {
         Some(epoch) if !is_epoch(epoch) => Err(EpochError::OutOfRange { file, epoch }),
@@ -75,23 +75,23 @@ pub fn check_epochs(epochs: &Epochs, vouched: i64, last_zxid: Zxid) -> Result<Ch
         least
     });
     let current = in_range(EpochFile::Current, epochs.current)?;
-    let mut current = current.filter(|current| *current >= vouched).unwrap_or_else(|| {
-        let known = if current.is_some() { vouched } else { least };
+    let mut current = current.filter(|current| *current >= snapshot_epoch).unwrap_or_else(|| {
+        let known = if current.is_some() { snapshot_epoch } else { least };
         write.push((EpochFile::Current, known));
         known
     });
     if accepted < current {
         return Err(EpochError::AcceptedBelowCurrent { accepted, current });
     }
-    // The lineage was complete when the write began, so its number counts as much as if the rename had happened.
-    if let Some(cut_short) = epochs.current_tmp
-        && of_history > current
-        && (of_history..=accepted).contains(&cut_short)
+    // The lineage was complete before currentEpoch.tmp was written, so that epoch counts without the rename.
+    if let Some(interrupted) = epochs.current_tmp
+        && data_epoch > current
+        && (data_epoch..=accepted).contains(&interrupted)
     {
-        current = cut_short;
-        write.push((EpochFile::Current, cut_short));
+        current = interrupted;
+        write.push((EpochFile::Current, interrupted));
     }
-    Ok(CheckedEpochs { accepted, current, is_ahead: of_history > current, write })
+    Ok(CheckedEpochs { accepted, current, is_ahead: data_epoch > current, write })
 }
 
 /// Whether a number from an epoch file can be an epoch.
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lineage_ahead_of_its_epoch_is_adopted_with_the_cut_write_or_does_not_vote() {
+    fn a_lineage_ahead_of_its_epoch_is_adopted_with_the_interrupted_write_or_does_not_vote() {
         assert_eq!(check(Some(6), Some(4), Some(6), 6), (6, 6, false, 1));
         assert_eq!(check(Some(6), Some(4), None, 6), (6, 4, true, 0));
         assert_eq!(check(Some(6), Some(4), Some(5), 6), (6, 4, true, 0), "it does not vouch for this lineage either");

@@ -1,8 +1,7 @@
 //! The quorum is lost for good: which survivor becomes the new ensemble, in which epoch, with which members.
 //!
-//! The answer depends on the survivors alone, not on their order or on who asks. So every survivor that is shown the
-//! same disks names the same one. The new ensemble has that one member. It needs nobody's vote, and all others join it
-//! by snapshot.
+//! The plan depends only on the survivors' disks, not on their order or on who asks, so every survivor picks the same
+//! founder. The founder is the new ensemble's only member and needs no votes. All others join by snapshot.
 //!
 //! The new lineage begins in an epoch far above every old one. That keeps both apart:
 //!
@@ -27,8 +26,8 @@ use ringkeeper_zab::{EPOCH_JUMP_MAX, Member, View};
 
 use super::{Inventory, State};
 
-/// Room for the epochs that lost members have begun without a survivor's knowledge. Each server id adds as much again:
-/// should two survivors ever be recovered apart, they do not give the same zxids to different transactions.
+/// A margin for epochs that lost members began unknown to the survivors. It grows with the server id, so that two
+/// survivors that are recovered separately never give the same zxid to different transactions.
 const EPOCHS_UNSEEN: i64 = 2048;
 
 /// The facts on the disk of a stopped member.
@@ -45,14 +44,15 @@ pub struct Survivor {
     pub own: Member,
     /// The members, as this server would start with them.
     pub view: View,
-    /// Other lists that it has logged or was offered. Those that are newer than `view` may be committed.
+    /// Other member lists that the survivor has logged or was offered. Those newer than `view` may be committed.
     pub proposed: Vec<View>,
-    /// Its journal goes on behind `last_zxid`, and cannot be read there.
+    /// The journal continues after `last_zxid`, but is unreadable there.
     pub is_damaged: bool,
 }
 
 impl Survivor {
-    /// Zab's order of lineages. A damaged one may lack a part of what its epoch began with.
+    /// Zab's election order. A damaged journal may lack part of its epoch's initial history, so its currentEpoch is
+    /// ignored.
     fn rank(&self) -> (Epoch, Zxid, ServerId) {
         let vouched = if self.is_damaged { Epoch::ZERO } else { Epoch(self.current_epoch) };
         (vouched.max(Epoch::of(self.last_zxid)), self.last_zxid, self.id)
@@ -70,7 +70,7 @@ impl Survivor {
 /// The ensemble that takes the place of the lost one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewEnsemble {
-    /// The survivor whose lineage goes on. All others give up theirs.
+    /// The survivor whose data is kept. All others discard theirs.
     pub founder: ServerId,
     /// Its acceptedEpoch and currentEpoch.
     pub epoch: i64,
@@ -82,7 +82,7 @@ pub struct NewEnsemble {
     pub may_lose_writes: bool,
 }
 
-/// Why there will be no new ensemble.
+/// Why recovery is refused.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NoRecovery {
     NoData,

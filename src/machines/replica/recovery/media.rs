@@ -14,7 +14,7 @@ use super::{EpochError, Epochs, ProgressNote};
 pub trait BootMedia {
     /// Complete snapshots, in any order.
     fn snapshots(&self) -> io::Result<Vec<Zxid>>;
-    /// From its start. Boots open each snapshot once more than they read one, for its header alone.
+    /// Opens a snapshot at its start. A boot opens each snapshot one extra time, to read only its header.
     fn read_snapshot(&self, zxid: Zxid) -> io::Result<Box<dyn Read>>;
     /// [`snapshot::load`], for a file of [`BootMedia::read_snapshot`]. A driver may use several cores for it.
     fn load_snapshot(&self, file: Box<dyn Read>, rules: TreeRules, more: usize) -> Result<Loaded, SnapshotError> {
@@ -22,7 +22,7 @@ pub trait BootMedia {
     }
     /// Segment files, in any order.
     fn segments(&self) -> io::Result<Vec<SegmentId>>;
-    /// Replaces what is in `bytes`, whose memory serves one segment after the other.
+    /// Reads a whole segment into `bytes`, replacing the contents so that the buffer can be reused.
     fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()>;
     /// As [`BootMedia::read_segment`], at most `length` bytes from `offset` on; fewer at the file's end.
     fn read_segment_at(&self, segment: SegmentId, offset: u64, length: usize, bytes: &mut Vec<u8>) -> io::Result<()> {
@@ -41,7 +41,7 @@ pub trait BootMedia {
     }
 }
 
-/// A disk on which there is nothing yet.
+/// An empty disk.
 pub struct NoMedia;
 
 impl BootMedia for NoMedia {

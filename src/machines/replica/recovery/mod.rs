@@ -1,6 +1,6 @@
 //! Reading a disk: its state, its epochs, and the records that a learner lacks.
 //!
-//! All of it is read, at a start or beside a running server; nothing here is kept.
+//! This module only reads, at startup or beside a running server, and keeps no state.
 
 mod epochs;
 mod lost_quorum;

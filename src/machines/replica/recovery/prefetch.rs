@@ -1,8 +1,7 @@
 //! Prefetching for a replay: the cache misses of the next records overlap, and do not come one after the other.
 //!
-//! A long journal is replayed from a buffer that no cache holds into tables that no cache holds. A record alone waits
-//! for memory three or four times, a tenth of a microsecond each; a hundred records that are looked at in one go wait
-//! little longer than one.
+//! In a long replay, neither the journal buffer nor the tree is in the CPU cache. One record has three or four cache
+//! misses of 100 ns each. A hundred records that are prefetched together wait little longer than one.
 
 use std::hint::black_box;
 use std::iter::Peekable;

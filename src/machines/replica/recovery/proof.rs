@@ -1,8 +1,7 @@
-//! Whether a disk still has all that it once promised.
+//! Checks that a disk still has the transactions and epochs that it once acknowledged.
 //!
-//! A journal cannot tell that its end is gone, nor an epoch file that it is an old one. So a running server keeps a
-//! [`ProgressNote`] of both in each of its directories. A note lags behind, and is never ahead: files that have less than a
-//! note says are damaged.
+//! A truncated journal or an outdated epoch file looks valid by itself. So a running server keeps a [`ProgressNote`] in
+//! each of its directories. A note may lag but is never ahead, so files that are behind a note are damaged.
 
 use std::fmt;
 
@@ -38,8 +37,7 @@ impl ProgressNote {
     }
 }
 
-/// Errors: the journal that was read, and ends at `position`, was longer once. `notes` must have been read before
-/// `inventory`.
+/// Fails if the journal, which ends at `position`, was once longer. `notes` must be read before `inventory`.
 pub fn verify_journal(
     media: &dyn BootMedia,
     notes: &[ProgressNote],
@@ -47,7 +45,7 @@ pub fn verify_journal(
     position: &JournalPosition,
 ) -> Result<(), BootError> {
     let written = position.segments.last().map(|segment| segment.id);
-    // Below the floor lies a lineage that has been replaced since.
+    // Segments below the floor belong to a replaced lineage.
     for note in notes.iter().filter(|note| note.segment >= inventory.floor.max(SegmentId(1))) {
         let is_reached = match note.through {
             Some(through) => written >= Some(note.segment) && position.last_zxid >= through,
@@ -120,11 +118,11 @@ impl fmt::Display for EpochDamage {
     }
 }
 
-/// The epochs of a member whose data ends at `last`. `vouched`: the epoch that its snapshots name.
+/// The epochs of a member whose data ends at `last`. `snapshot_epoch`: the epoch that its snapshots name.
 pub fn verify_epochs(
     files: &Epochs,
     noted: &ProgressNote,
-    vouched: Epoch,
+    snapshot_epoch: Epoch,
     last: Zxid,
 ) -> Result<CheckedEpochs, EpochDamage> {
     for (file, number) in [(EpochFile::Accepted, files.accepted), (EpochFile::Current, files.current)] {
@@ -132,7 +130,7 @@ pub fn verify_epochs(
             return Err(EpochDamage::NoEpoch(file));
         }
     }
-    let epochs = check_epochs(files, vouched.0, last).map_err(EpochDamage::Inconsistent)?;
+    let epochs = check_epochs(files, snapshot_epoch.0, last).map_err(EpochDamage::Inconsistent)?;
     // A synchronization that broke off leaves transactions beyond currentEpoch, but never beyond acceptedEpoch.
     let checks = [
         (EpochFile::Accepted, Epoch(epochs.accepted), Epoch(noted.accepted).max(Epoch::of(last))),
@@ -146,12 +144,12 @@ pub fn verify_epochs(
 
 /// The epochs of a member whose disk is damaged: the highest that any file there names. Only acceptedEpoch is written.
 /// currentEpoch stays as it is until there is a lineage for it, so that the next start finds the damage, too.
-pub fn doubtful_epochs(files: &Epochs, noted: &ProgressNote, vouched: Epoch, last: Zxid) -> CheckedEpochs {
+pub fn doubtful_epochs(files: &Epochs, noted: &ProgressNote, snapshot_epoch: Epoch, last: Zxid) -> CheckedEpochs {
     let read = |number: Option<i64>| number.filter(|number| is_epoch(*number)).map(Epoch);
     let (accepted, current) = (read(files.accepted), read(files.current));
     let is_ahead_of_promise = accepted.is_none_or(|accepted| accepted < Epoch::of(last));
-    let of_history = if is_ahead_of_promise { Epoch::of(last) } else { Epoch::ZERO };
-    let current = current.unwrap_or(Epoch::ZERO).max(Epoch(noted.current)).max(vouched).max(of_history);
+    let data_epoch = if is_ahead_of_promise { Epoch::of(last) } else { Epoch::ZERO };
+    let current = current.unwrap_or(Epoch::ZERO).max(Epoch(noted.current)).max(snapshot_epoch).max(data_epoch);
     let promised = accepted.unwrap_or(Epoch::ZERO).max(Epoch(noted.accepted)).max(current);
     let write = (accepted != Some(promised)).then_some((EpochFile::Accepted, promised.0));
     CheckedEpochs { accepted: promised.0, current: current.0, is_ahead: false, write: write.into_iter().collect() }
@@ -166,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_synchronization_that_broke_off_may_be_cut() {
+    fn only_a_synchronization_that_broke_off_may_be_truncated() {
         let prove = |accepted| {
             verify_epochs(&files(Some(accepted), Some(2)), &ProgressNote::default(), Epoch::ZERO, Zxid(3 << 32 | 5))
         };

@@ -1,4 +1,4 @@
-//! The lineages on a disk: which one counts, and its state at some zxid.
+//! Finds the current lineage on a disk, and rebuilds its state at a given zxid.
 //!
 //! A disk may hold files of more than one lineage: a member's lineage is replaced by publishing a snapshot whose floor
 //! hides the journal before it (`core/lineage.rs`), and the files of the one before are deleted later, in any order. So
@@ -104,10 +104,10 @@ pub fn tree_rules(settings: &Settings) -> TreeRules {
     TreeRules { extended_types: settings.rules.extended_types, emulate_353: false, secret: settings.hash_secret }
 }
 
-/// The files on disk, sorted by what they are good for.
+/// The files on disk, classified by lineage.
 pub struct Inventory {
     pub floor: SegmentId,
-    /// Oldest first: those of the lineage that counts, and those whose header cannot be read.
+    /// Oldest first: the current lineage's snapshots, and those whose header cannot be read.
     pub snapshots: Vec<Zxid>,
     /// Snapshots of lineages that have been replaced.
     pub superfluous: Vec<Zxid>,
@@ -131,7 +131,7 @@ impl Inventory {
                 Err(SnapshotError::Bad { .. }) => heads.push((zxid, None)),
                 // A running server has deleted it since the listing.
                 Err(SnapshotError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
-                // The error may pass, and this snapshot may have the highest floor, so it must not be skipped.
+                // The error may be transient, and this snapshot may have the highest floor, so it must not be skipped.
                 Err(error) => return Err(BootError::Io(format!("{}: {error}", snapshot::file_name(zxid)))),
             }
         }
@@ -148,7 +148,7 @@ impl Inventory {
     }
 }
 
-/// A state, and where the journal stands that leads to it.
+/// A rebuilt state, and the journal's position after the replay.
 pub struct Rebuilt {
     pub state: State,
     /// The snapshot it was made from.
@@ -156,8 +156,8 @@ pub struct Rebuilt {
     pub position: JournalPosition,
 }
 
-/// The newest snapshot that can be read whole and does not lie behind `through`, then every record up to
-/// `through` (`None`: to the end), each shown to `on_record` as it stands in the journal.
+/// Loads the newest readable snapshot at or before `through`, and replays the journal up to `through` (`None`: to the
+/// end). `on_record` gets each replayed record's bytes.
 ///
 /// `fresh_journal` is the identity to take if there is no journal yet.
 pub fn rebuild(
@@ -184,7 +184,7 @@ pub fn rebuild(
     if !is_purged {
         recovery.demand_overlap();
     }
-    // A lost segment looks the same. The next digest tells whether the tree lacks anything.
+    // A lost segment looks like a purged one. The next digest shows whether the tree lacks anything.
     let mut awaits_digest = is_purged && through.is_none() && has_notes(media);
     let covered = covered(media, inventory, state.zxid, journal);
     covered.iter().for_each(|(segment, through)| recovery.covered(*segment, *through));
@@ -192,15 +192,15 @@ pub fn rebuild(
     let read = &inventory.segments[covered.len()..];
     for (number, segment) in read.iter().enumerate() {
         match media.read_segment(*segment, &mut bytes) {
-            Ok(()) if *segment >= inventory.floor => refuse_mangled(media, *segment, &bytes)?,
+            Ok(()) if *segment >= inventory.floor => refuse_lost_front(media, *segment, &bytes)?,
             Ok(()) => {}
-            // Nobody needs what a packed segment of another lineage holds.
+            // Damage in a packed segment of a replaced lineage is harmless.
             Err(error) if *segment < inventory.floor && error.kind() == io::ErrorKind::InvalidData => {}
             // A running server has deleted or recycled it since the listing. It had nothing of this lineage.
             Err(error) if through.is_some() && error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => return Err(BootError::io(error)),
         }
-        // The next ones are likely to be like this one.
+        // Size the tree as if the remaining segments resembled this one.
         state.tree.expect(estimate_creates_in(*segment, &bytes) * (read.len() - number));
         let mut prefetcher = Prefetcher::new(&bytes, journal::peek_records(*segment, &bytes));
         let replay = |zxid, record: &[u8]| {
@@ -235,7 +235,9 @@ fn covered(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid, journal
         covered.extend(through.map(|through| (*segment, through)));
         match Walk::new(journal, vec![*segment]).next(&mut read) {
             Ok(Some(batch)) if batch.starts_after() <= snapshot => through = Some(batch.starts_after()),
-            Ok(None) if *segment >= inventory.floor && is_foreign(media, *segment, journal) => return Vec::new(),
+            Ok(None) if *segment >= inventory.floor && is_of_other_journal(media, *segment, journal) => {
+                return Vec::new();
+            }
             _ => {}
         }
     }
@@ -243,8 +245,8 @@ fn covered(media: &dyn BootMedia, inventory: &Inventory, snapshot: Zxid, journal
     covered
 }
 
-/// Whether a file says itself that it is this segment, of another journal.
-fn is_foreign(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
+/// Whether the file's header names this segment, but a different journal.
+fn is_of_other_journal(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
     let mut front = Vec::new();
     media.read_segment_at(segment, 0, limits::BLOCK_BYTES, &mut front).is_ok()
         && journal::identity_in(segment, &front).is_some_and(|identity| identity != journal)
@@ -252,7 +254,7 @@ fn is_foreign(media: &dyn BootMedia, segment: SegmentId, journal: u64) -> bool {
 
 /// Refuses a packed segment that is empty or has lost its front. It looks like a prepared one, but a prepared segment
 /// is never followed by a written one.
-fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Result<(), BootError> {
+fn refuse_lost_front(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Result<(), BootError> {
     let Some(damage) = journal::packed::damage_of_lost_front(segment, bytes) else { return Ok(()) };
     let (next, mut front) = (SegmentId(segment.0.saturating_add(1)), Vec::new());
     let is_followed = media.read_segment_at(next, 0, limits::BLOCK_BYTES, &mut front).is_ok()
@@ -260,14 +262,14 @@ fn refuse_mangled(media: &dyn BootMedia, segment: SegmentId, bytes: &[u8]) -> Re
     if is_followed { Err(BootError::Damage(damage)) } else { Ok(()) }
 }
 
-/// About how many znodes a segment creates if it goes on as it begins.
+/// Estimates how many znodes a segment creates, from its first records.
 fn estimate_creates_in(segment: SegmentId, bytes: &[u8]) -> usize {
     let front = &bytes[..bytes.len().min(limits::BATCH_BYTES_MAX)];
     let births: i64 = journal::peek_records(segment, front).map(txn::births).sum();
     usize::try_from(births).unwrap_or(0) * (bytes.len() / front.len().max(1))
 }
 
-/// About how many znodes the journal creates behind a snapshot, by a look at its newest segment that holds anything.
+/// Estimates how many znodes the journal creates after a snapshot, from the newest non-empty segment.
 fn estimate_creates_after(media: &dyn BootMedia, segments: &[SegmentId], snapshot: Zxid) -> usize {
     let mut bytes = Vec::new();
     for segment in segments.iter().rev() {
@@ -305,7 +307,12 @@ fn newest_snapshot(
                 unusable.push(format!("snapshot of {zxid}: its digest does not fit its znodes"));
             }
             Ok(loaded) if loaded.zxid != *zxid => {
-                tracing::error!(code = "RK2103", %zxid, holds = %loaded.zxid, "a snapshot's file name does not match its zxid");
+                tracing::error!(
+                    code = "RK2103",
+                    %zxid,
+                    holds = %loaded.zxid,
+                    "a snapshot's file name does not match its zxid"
+                );
                 unusable.push(format!("snapshot of {zxid}: it holds that of {}", loaded.zxid));
             }
             Ok(loaded) => {
@@ -358,11 +365,11 @@ pub struct ReloadResult {
 }
 
 impl ReloadOrder {
-    /// Takes as long as a start.
+    /// Blocks for as long as a startup takes.
     pub fn read(&self, media: &dyn BootMedia) -> ReloadResult {
         let settings = &self.settings;
         let state = match (self.what, self.last) {
-            // Until there is another lineage, this server has none.
+            // The disk is unreadable, so the state is empty until the lineage is replaced.
             (Reload::All, None) => Ok(State::empty(tree_rules(settings))),
             (Reload::All, Some(to)) | (Reload::Through(to), _) => reload(media, settings, to),
             (Reload::Below(bound), _) => reload_below(media, settings, bound),

@@ -11,7 +11,7 @@
 //! snapshot would be cheaper (ZOOKEEPER-1154, 2418, 2846, 4352). The second pass costs the disk little, because it
 //! reads from the page cache, and two passes cost no memory.
 //!
-//! All of it happens away from the replication core: a [`Stretch`] lives where the driver lets it block.
+//! A [`Stretch`] blocks on reads, so the driver runs it away from the replication core.
 //!
 //! ZK: LearnerHandler.syncFollower, ZKDatabase.getProposalsFromTxnLog.
 
@@ -57,7 +57,7 @@ pub enum StretchEffect {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum StretchNews {
-    /// All of it is there.
+    /// The whole stretch is on disk.
     Proven { link: LinkId },
     /// The stretch is incomplete or too long. Nothing of it was sent.
     Refused { link: LinkId, why: String },
@@ -89,15 +89,15 @@ pub struct Stretch {
 
 #[derive(Debug)]
 enum Stage {
-    /// The learner's last transaction has not been met; `reaches_back`: an earlier one has.
+    /// Looking for the learner's last transaction. `reaches_back`: an earlier one was found.
     Searching {
         reaches_back: bool,
     },
-    /// The learner's last transaction has been met; this many bytes of records follow it so far.
+    /// The learner's last transaction was found; `bytes` counts the records after it so far.
     Measuring {
         bytes: u64,
     },
-    /// Until somebody wants the next chunk.
+    /// Waiting for [`StretchEffect::ReadOn`].
     Waiting,
     Reading,
     Ended,

@@ -1,4 +1,4 @@
-//! A follower whose lineage is cut, or may have to be: what of it reaches the disk, and when.
+//! A follower whose lineage is truncated, or may have to be: what of it reaches the disk, and when.
 
 use ringkeeper_state::mail::{Connect, Service, ToShard};
 use ringkeeper_wire::base::SessionId;
@@ -10,7 +10,7 @@ use super::*;
 const ONE: i64 = 1 << 32;
 
 #[test]
-fn a_marker_may_land_after_its_lineage_was_cut() {
+fn a_marker_may_land_after_its_lineage_was_truncated() {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 1, 3);
     rig.lost(link);
@@ -23,7 +23,7 @@ fn a_marker_may_land_after_its_lineage_was_cut() {
     assert_eq!(rig.landing.as_ref().map(Vec::len), Some(1));
     rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
     rig.receive(link, &Packet::with(PacketKind::NewLeader, Zxid(2 * ONE), Bytes::from_static(b"version=0")));
-    assert_eq!(rig.sent(link), [], "the disk still has what was cut");
+    assert_eq!(rig.sent(link), [], "the disk still has what was truncated");
     rig.land();
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, 2 * ONE)]);
     assert_eq!((rig.replica.last_durable(), rig.current_epoch()), (Zxid(ONE + 2), 2));
@@ -37,8 +37,8 @@ fn a_marker_may_land_after_its_lineage_was_cut() {
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ack, next.0)]);
 }
 
-/// A member that has promised epoch 3 to server 2, and has been told to cut at a zxid that it does not have.
-fn unable_to_cut() -> Rig {
+/// A member that has promised epoch 3 to server 2, and has been told to truncate at a zxid that it does not have.
+fn unable_to_truncate() -> Rig {
     let mut rig = Rig::new(member());
     let link = rig.follow(2, 2, 3);
     rig.lost(link);
@@ -52,20 +52,20 @@ fn unable_to_cut() -> Rig {
 /// With a bare quorum there would be no other leader.
 #[test]
 fn a_member_that_cannot_truncate_asks_the_same_leader_for_a_snapshot() {
-    assert_eq!(unable_to_cut().handshake(3).1, ack_epoch(-1, AckEpoch::PROMISED_BEFORE));
+    assert_eq!(unable_to_truncate().handshake(3).1, ack_epoch(-1, AckEpoch::PROMISED_BEFORE));
 }
 
 /// A leader must know the true lineage of each voter whose promise it counts.
 #[test]
 fn a_member_that_cannot_truncate_keeps_its_vote_and_tells_its_lineage_in_the_next_epoch() {
-    let mut rig = unable_to_cut();
+    let mut rig = unable_to_truncate();
     assert!(rig.replica.member().may_vote);
     assert_eq!(rig.handshake(4).1, ack_epoch(2 * ONE + 3, 2));
 }
 
 /// Snapshots take the place of older ones, and a boot without this epoch needs one from before it.
 #[test]
-fn what_may_have_to_be_cut_is_in_no_snapshot() {
+fn what_may_have_to_be_truncated_is_in_no_snapshot() {
     let mut rig = Rig::new(member());
     rig.elect(2);
     let (link, _) = rig.handshake(1);

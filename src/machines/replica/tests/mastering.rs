@@ -83,7 +83,7 @@ fn an_observer_is_brought_up_to_date_and_informed_of_what_follows() {
     assert_eq!(kinds(&rig.sent(link)), [(PacketKind::Ping, ONE + 7)], "it is spoken to");
 }
 
-/// As in Apache, an observer master cannot cut what other followers have committed.
+/// As in Apache, an observer master cannot truncate what other followers have committed.
 #[test]
 fn an_observer_that_is_ahead_is_waited_for() {
     let (mut rig, leader) = following();

@@ -117,7 +117,7 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     assert_eq!(rig.current_epoch(), 1, "now it can");
     rig.commit(link, ONE + 5);
     assert_eq!((rig.logged, rig.replica.last_durable()), (0, Zxid(ONE + 4)));
-    // A leader that wants to cut what only memory has: there is no such point on the disk, and it comes as a whole
+    // A leader that wants to truncate what only memory has: there is no such point on the disk, and it comes as a whole
     // again.
     rig.lost(link);
     rig.elect(1);

@@ -69,7 +69,7 @@ fn noise_closes_only_its_own_connection_and_keeps_no_memory() {
 }
 
 #[test]
-fn a_stream_means_the_same_however_it_is_cut() {
+fn a_stream_means_the_same_however_it_is_split() {
     let stream = [
         get_data(1, "/", false),
         exists(2, "/none", true),

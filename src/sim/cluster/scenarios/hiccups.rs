@@ -56,7 +56,7 @@ fn an_observer_returns_before_its_write_is_committed() {
 fn a_deposed_leader_drops_proposals_that_no_client_has_seen() {
     for mark in [
         "a deposed leader holds its clients",
-        "a learner cuts the end of an earlier epoch",
+        "a learner truncates the end of an earlier epoch",
         "proposals are undone in memory",
     ] {
         scenario(&calm(), mark, Invariant(62), |s| {
@@ -129,7 +129,7 @@ fn a_hiccup_lasts_half_of_a_session_timeout() {
 #[test]
 fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
     let plan = Plan { local_sessions: true, ..calm() };
-    scenario(&plan, "a cut upgrade is repeated", Invariant(62), |s| {
+    scenario(&plan, "a truncated upgrade is repeated", Invariant(62), |s| {
         let [leader] = s.roles();
         s.connect_for(leader, 10_000)?;
         s.write(b"as a local session")?;
@@ -221,7 +221,8 @@ fn the_leader_is_paused_ten_times() {
     });
 }
 
-/// A client keeps its connection through an election, writes nothing more, and dies. Returns its member and the old leader.
+/// A client keeps its connection through an election, writes nothing more, and dies. Returns its member and the old
+/// leader.
 fn a_holder_dies_after_an_election(s: &mut Script) -> Step<[usize; 2]> {
     let [leader, _, home] = s.roles();
     s.connect_for(home, 10_000)?;
@@ -359,7 +360,7 @@ fn writes_wait_at_a_paused_leader() {
         s.pause_for(leader, 2_000);
         s.ask(0, vec![set(b"forwarded")]);
         s.within(2_500, 62, |s| s.write(b"of its own client"))?;
-        s.until_promised(&[62], "nothing is cut", |_| !marks::is_reached("proposals are undone in memory"))
+        s.until_promised(&[62], "nothing is truncated", |_| !marks::is_reached("proposals are undone in memory"))
     });
 }
 

@@ -103,7 +103,7 @@ fn a_deposed_leader_keeps_its_past_without_its_last_proposal() {
 }
 
 #[test]
-fn a_power_cut_brings_back_a_purged_snapshot_without_its_segment() {
+fn a_power_failure_brings_back_a_purged_snapshot_without_its_segment() {
     let plan = Plan { snapshots_only: true, ..calm() };
     scenario(&plan, "a snapshot without its segments is no base", Invariant(64), |s| {
         let [leader, follower] = s.roles();

@@ -83,7 +83,7 @@ fn a_transfer_stands_still_for_a_while() {
 #[test]
 fn writes_take_half_of_a_new_members_link() {
     let plan = Plan { commit_log_count: 5, backlog_bytes_max: Some(100_000), ..wide() };
-    scenario(&plan, "a synchronization is cut short", Invariant(68), |s| {
+    scenario(&plan, "a synchronization is shortened", Invariant(68), |s| {
         let far = begin_transfer(s)?;
         for _ in 0..300 {
             write_beside(s, s.roles::<1>()[0], usize::from(!s.serves(far)), 80)?;
@@ -271,7 +271,7 @@ fn a_deposed_leader_neither_reads_nor_writes_its_tree() {
         scenario(&wide(), mark, Invariant(70), |s| {
             let (deposed, snapshots) = (depose_with_proposals(s)?, s.summary.snapshots);
             s.within(500, 70, |s| s.write(b"on the same connection"))?;
-            must_be(s.liveness.reloads.is_empty() && s.summary.snapshots == snapshots, 70, "the cut is cheap")?;
+            must_be(s.liveness.reloads.is_empty() && s.summary.snapshots == snapshots, 70, "the truncation is cheap")?;
             s.restart(deposed)?;
             s.settle()?;
             s.question_the_past()

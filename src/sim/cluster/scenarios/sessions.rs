@@ -208,7 +208,7 @@ fn a_client_pings_and_leaves_its_replies_unread() {
             s.submit(Op::Ping);
         }
         s.until_promised(&[19], "the session lives", |s| s.ledger.commits.model.session(session).is_some())?;
-        // A whole window at a time: otherwise the simulated network cuts these megabytes into ever smaller pieces.
+        // A whole window at a time: otherwise the simulated network splits these megabytes into ever smaller pieces.
         s.within(3_000, 19, |s| {
             while let Some(link) = s.clients[CLIENT].link.filter(|_| !s.clients[CLIENT].asked.is_empty()) {
                 s.clients[CLIENT].stuck = false;

@@ -60,7 +60,12 @@ impl Bound {
         let end = s.now.plus_ms(self.epoch_ms);
         loop {
             let is_quorum = |has: &dyn Fn(ServerId) -> bool| (0..3).filter(|it| has(id(*it))).count() >= 2;
-            let ensemble = Ensemble { led: s.now, is_quorum: &is_quorum, do_all_share: true, are_all_leased: true };
+            let ensemble = Ensemble {
+                quorum_confirmed_at: s.now,
+                is_quorum: &is_quorum,
+                all_share_touches: true,
+                are_all_leased: true,
+            };
             s.records[leader].advance(&ensemble, &table, s.now);
             for (link, relay) in s.records[leader].take_relays(|_| true, s.now) {
                 s.records[link.0 as usize].on_relay(&relay, s.now, s.now);

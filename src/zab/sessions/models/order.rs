@@ -24,8 +24,8 @@ enum Rule {
     /// O5.
     SynchronizesFirst,
     /// O6.
-    CutResetsWrites,
-    CutMoveEndsConnection,
+    TruncationResetsWrites,
+    TruncatedMoveEndsConnection,
     /// O7.
     DropsClosed,
 }
@@ -167,11 +167,13 @@ impl Order {
 
     fn elect(&self, s: &mut State, keeps: usize) {
         for (at, member) in s.members.iter_mut().enumerate() {
-            let cut = s.log[keeps.min(member.seen)..member.seen].iter().rev();
-            for (request, _) in cut.filter(|(it, _)| s.conns[usize::from(it.conn())].member == at) {
+            let truncated = s.log[keeps.min(member.seen)..member.seen].iter().rev();
+            for (request, _) in truncated.filter(|(it, _)| s.conns[usize::from(it.conn())].member == at) {
                 match request {
-                    Request::Write { .. } if self.has(Rule::CutResetsWrites) => member.unanswered.insert(0, *request),
-                    Request::Move { .. } if self.has(Rule::CutMoveEndsConnection) => member.owner = None,
+                    Request::Write { .. } if self.has(Rule::TruncationResetsWrites) => {
+                        member.unanswered.insert(0, *request)
+                    }
+                    Request::Move { .. } if self.has(Rule::TruncatedMoveEndsConnection) => member.owner = None,
                     _ => {}
                 }
             }
@@ -298,8 +300,8 @@ fn each_rule_is_needed() {
         (Rule::HandshakeSupersedes, OWN_WRITES),
         (Rule::ReadsWaitForMove, OWN_WRITES),
         (Rule::SynchronizesFirst, ONCE),
-        (Rule::CutResetsWrites, ORDERED),
-        (Rule::CutMoveEndsConnection, ORDERED),
+        (Rule::TruncationResetsWrites, ORDERED),
+        (Rule::TruncatedMoveEndsConnection, ORDERED),
         (Rule::DropsClosed, CLOSED),
     ] {
         must_break(Order { without: Some(rule), ..SMALL }, promise);

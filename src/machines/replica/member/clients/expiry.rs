@@ -1,4 +1,4 @@
-//! When a leader ends a session (`zab/sessions.md`, rules E1 to E6).
+//! Session expiry on the leader (`zab/sessions.md`, rules E1 to E6).
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
-/// How often an observer master looks at all sessions, while an observer that it has lost may be serving.
+/// How often an observer master scans all sessions while a disconnected observer may still be serving.
 const VOUCH_EVERY_MS: u64 = 150;
 
-/// Begins anew with each term as leader.
+/// Expiry state, reset for each term as leader.
 #[derive(Default)]
 pub struct Expiry {
     /// Until when members may have served under an earlier leader than this one.
-    past_until: Instant,
+    earlier_leader_until: Instant,
     /// When an observer master has last touched the sessions of lost observers.
     vouched_at: Instant,
     /// For sessions without an owner: the member that has reported them; `None` if several have.
@@ -59,7 +59,8 @@ impl Expiry {
             };
             let touched = ago(sessions.last_touch(session).map_or(0, |at| now.millis_since(at)));
             let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
-            let touched = if is_claimed { touched } else { touched.max(ago(mono.millis_since(self.past_until))) };
+            let touched =
+                if is_claimed { touched } else { touched.max(ago(mono.millis_since(self.earlier_leader_until))) };
             // A client may have raised its timeout under an earlier leader.
             let is_raised = |ms: &i32| *ms > timeout_ms && !is_claimed && mark("a raised timeout outlives its leader");
             let timeout_ms = touches.longest_timeout_ms(session).filter(is_raised).unwrap_or(timeout_ms);
@@ -95,12 +96,12 @@ impl Expiry {
             leader.set_after_mixed(false);
         }
         if leader.is_after_mixed() || led_ms <= limits::LEASE_FLOOR_MS {
-            self.past_until = now;
+            self.earlier_leader_until = now;
         }
     }
 
-    /// An observer master cannot hold an expiry back. While an observer is silent, the leader sees that its reports are
-    /// old. Once its link has ended, the master reports its sessions as touched. Does nothing in other roles.
+    /// On an observer master, reports the sessions of disconnected observers as touched, because only the leader can
+    /// postpone an expiry. A silent but connected observer needs no help: the leader sees the age of its reports.
     pub fn vouch_for_lost_observers(&mut self, role: &mut Role, cx: &mut Context<'_>) {
         let Role::Following(following) = role else { return };
         let lost = following.observers().map(|observers| observers.lingering_links()).unwrap_or_default();
@@ -123,7 +124,7 @@ impl Expiry {
     }
 }
 
-// Silence that carries across epochs.
+// Touch records, which let a session's timeout run on across epochs.
 impl Member {
     /// Must come before each round of pings: a voter's answer shows that it has the touches.
     pub(in super::super) fn tick_touches(&mut self, cx: &mut Context<'_>) {
@@ -132,9 +133,9 @@ impl Member {
             self.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
             let (views, leader) = (self.views(), self.role.leader());
             let ensemble = Ensemble {
-                led: leader.led(),
+                quorum_confirmed_at: leader.led(),
                 is_quorum: &|counts| views.has_quorum_of(counts),
-                do_all_share: leader.learners().may_all_have(Ability::SharesTouches),
+                all_share_touches: leader.learners().may_all_have(Ability::SharesTouches),
                 are_all_leased: !leader.is_mixed(),
             };
             self.leases.touches.advance(&ensemble, &cx.core.sessions.table, cx.now.mono);
@@ -143,7 +144,8 @@ impl Member {
         }
     }
 
-    /// On the leader. The touch goes ahead of the move's proposal, so a quorum has it when that is committed.
+    /// On the leader, relays a handshake's touch ahead of the move's proposal. So a quorum has the touch when the move
+    /// commits.
     pub(in super::super) fn share_handshake(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         self.leases.touches.touch(session, timeout_ms, cx.now.mono);
         self.relay_touches(cx);
@@ -157,7 +159,8 @@ impl Member {
         }
     }
 
-    /// A learner that is in no list sends no summary, so it counts as a gap in this member's own memory.
+    /// Records the members with which this one has a quorum link. An unlisted learner sends no summary, so it is
+    /// recorded under this member's own id, which always counts as unreported.
     pub(in super::super) fn note_contacts(&mut self, now: Instant) {
         let (leader, learners) = match &self.role {
             Role::Leading(leader) => (None, Some(leader.learners())),

@@ -31,7 +31,7 @@ struct Grant {
 }
 
 impl Grants {
-    /// The answer to this connection waits behind the last proposal.
+    /// Records that this connection's handshake reply is queued behind the last proposal.
     pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
         self.queued.push_back(Grant { to, zxid: cx.core.zxids.proposed, since: cx.now.mono });
     }
@@ -48,9 +48,10 @@ impl Grants {
         cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
     }
 
-    /// `led`: of the lease. A quorum that has followed since a handshake has its touch (rule L4), and has confirmed the
-    /// syncs behind which commits may have waited that the client has seen elsewhere.
-    pub fn tick(&mut self, led: Instant, requests: &Requests, cx: &mut Context<'_>) {
+    /// Answers the handshakes that have waited too long, if a quorum was confirmed after them. That quorum has the
+    /// handshake's touch (rule L4). It has also confirmed any sync that held back commits which the client saw
+    /// elsewhere.
+    pub fn tick(&mut self, quorum_confirmed_at: Instant, requests: &Requests, cx: &mut Context<'_>) {
         // A restore ends all sessions, and the zxid of the backup is not committed yet.
         if cx.core.restore.is_under_way() && !self.local.is_empty() && mark("no grant leaves during a restore") {
             self.local.drain(..).for_each(|it| cx.core.answer_now(it.origin, AnswerKind::Hangup, cx.out));
@@ -60,7 +61,7 @@ impl Grants {
         }
         self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
         let is_due = |grant: &mut Grant| {
-            !(led <= grant.since && mark("an early grant waits for a quorum"))
+            !(quorum_confirmed_at <= grant.since && mark("an early grant waits for a quorum"))
                 && cx.now.mono.millis_since(grant.since) >= WAIT_MS
                 && mark("a reconnection waits for no disk")
         };

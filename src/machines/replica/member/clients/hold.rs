@@ -112,7 +112,7 @@ impl Member {
         let until = suspected
             .unwrap_or(cx.now.mono)
             .plus_ms(self.hold_ms)
-            .min(self.leases.led().plus_ms(self.settings.sync_ms()));
+            .min(self.leases.quorum_confirmed_at().plus_ms(self.settings.sync_ms()));
         Hold { lost, began: cx.now.mono, until, epochs, announced: None }
     }
 
@@ -173,7 +173,7 @@ impl Member {
         if let Role::Following(following) = &mut self.role {
             self.leases.claim_sessions(
                 following,
-                |origin| epoch != hold.lost && self.clients.longer.contains(&origin),
+                |origin| epoch != hold.lost && self.clients.raised_timeouts.contains(&origin),
                 cx.core,
             );
         }

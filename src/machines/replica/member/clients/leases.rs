@@ -1,11 +1,12 @@
-//! The lease on which a member's shards serve (`mail::Lease`), and how it is renewed (`zab/sessions.md`, rules L1 to L3).
+//! The lease on which a member's shards serve (`mail::Lease`), and how it is renewed (`zab/sessions.md`, rules L1 to
+//! L3).
 //!
 //! ```text
 //!   shard --Heard--> learner --PING: sessions, REVALIDATE of 0--> leader <--answers to its pings-- quorum
 //!         <--Lease--         <--the answer----------------------
 //! ```
 //!
-//! Every time is taken before the request leaves, so an answer that is delayed gives no longer lease.
+//! Lease times are taken before the request is sent, so a delayed answer cannot extend a lease.
 
 use std::collections::VecDeque;
 
@@ -22,28 +23,29 @@ use crate::replica::member::learner::following::Following;
 use crate::replica::member::role::Role;
 use crate::replica::{EnsembleSettings, Replica};
 
-/// Apache's leader knows no leases, and counts each request as a client's handshake. So it is asked only as often as
-/// the shortest session here needs it.
+/// An Apache leader has no leases, and counts each request as a client's handshake. So a learner asks only as often as
+/// its shortest session timeout requires.
 const APACHE_EVERY_MS_MAX: u64 = 250;
 const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
 
-/// One slow answer raises the estimate of the round trip by no more.
+/// The most that one slow answer adds to the round-trip estimate.
 const ROUND_TRIP_RISE_MS: u64 = 10;
 
-/// With so many requests unanswered no more are sent.
+/// The limit on unanswered lease requests, and on unshared reports.
 const UNANSWERED_MAX: usize = 256;
 
-/// What a member keeps from one role to the next.
+/// A member's lease state, which survives role changes.
 pub struct Leases {
-    /// For each shard: up to when it has reported its sessions' touches.
-    through: Vec<Instant>,
+    /// For each shard: the time up to which it has reported its touches.
+    reported_through: Vec<Instant>,
     /// The shortest timeout that a client has negotiated here.
-    shortest_ms: Option<i32>,
+    shortest_timeout_ms: Option<i32>,
     /// The last time at which a quorum is known to have followed the leader. The shards have been told.
-    led: Instant,
-    /// For each shard: a quorum has its touches up to then.
-    shared: Vec<Instant>,
-    /// Reports that the leader had at that time. They are shared once a quorum has followed it since.
+    quorum_confirmed_at: Instant,
+    /// For each shard: the time up to which a quorum has its touches.
+    shared_through: Vec<Instant>,
+    /// Past values of `reported_through`, each with a time at which the leader had those touches. An entry becomes
+    /// shared when a quorum is confirmed at or after that time.
     unshared: VecDeque<(Instant, Vec<Instant>)>,
     pub touches: TouchRecord,
 }
@@ -52,10 +54,10 @@ pub struct Leases {
 #[derive(Default)]
 pub struct LeaseRequests {
     unanswered: VecDeque<LeaseRequest>,
-    /// When this server has last asked on its own behalf.
-    last: Instant,
-    /// When it asked for the first lease that it has got.
-    first: Option<Instant>,
+    /// When this server last asked on its own behalf, not an observer's.
+    last_asked_at: Instant,
+    /// When the first granted request was sent.
+    first_asked_at: Option<Instant>,
     /// The next request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
     pub priority: u8,
@@ -65,7 +67,7 @@ pub struct LeaseRequests {
 
 struct LeaseRequest {
     at: Instant,
-    /// [`Leases::through`] at that time.
+    /// [`Leases::reported_through`] when the request was sent.
     through: Vec<Instant>,
     /// An observer that waits for the answer.
     observer: Option<LinkId>,
@@ -74,38 +76,45 @@ struct LeaseRequest {
 impl Leases {
     pub fn new(me: ServerId, shard_count: u16, now: Instant) -> Leases {
         let (through, touches) = (vec![now; usize::from(shard_count)], TouchRecord::new(me, now));
-        let (shared, unshared) = (through.clone(), VecDeque::new());
-        Leases { through, shortest_ms: None, led: Instant::default(), shared, unshared, touches }
+        let (shared_through, unshared) = (through.clone(), VecDeque::new());
+        Leases {
+            reported_through: through,
+            shortest_timeout_ms: None,
+            quorum_confirmed_at: Instant::default(),
+            shared_through,
+            unshared,
+            touches,
+        }
     }
 
-    fn all_through(&self) -> Instant {
-        self.through.iter().copied().min().unwrap_or_default()
+    fn all_reported_through(&self) -> Instant {
+        self.reported_through.iter().copied().min().unwrap_or_default()
     }
 
     pub fn on_shard_report(&mut self, shard: ShardId, through: Instant) {
-        self.through[usize::from(shard.0)] = through;
+        self.reported_through[usize::from(shard.0)] = through;
     }
 
-    /// A client asks for this timeout.
+    /// Records the session timeout that a client asks for.
     pub fn note_timeout(&mut self, timeout_ms: i32) {
-        self.shortest_ms = Some(self.shortest_ms.map_or(timeout_ms, |ms| ms.min(timeout_ms)));
+        self.shortest_timeout_ms = Some(self.shortest_timeout_ms.map_or(timeout_ms, |ms| ms.min(timeout_ms)));
     }
 
     /// A learner asks as soon as all shards have reported anew, but does not wait long for a stalled one.
     pub fn is_request_due(&self, following: &Following, now: Instant) -> bool {
-        let last = following.lease_requests.last;
+        let last = following.lease_requests.last_asked_at;
         let waited_ms = now.millis_since(last);
-        let apache_ms = self.shortest_ms.map_or(u64::MAX, |ms| ms.max(0) as u64 / APACHE_REQUESTS_PER_TIMEOUT);
-        let least_ms = if following.learner.leader_ability() == Ability::PlainZab {
+        let apache_ms = self.shortest_timeout_ms.map_or(u64::MAX, |ms| ms.max(0) as u64 / APACHE_REQUESTS_PER_TIMEOUT);
+        let interval_ms = if following.learner.leader_ability() == Ability::PlainZab {
             apache_ms.min(APACHE_EVERY_MS_MAX)
         } else {
             0
         };
-        let has_news = self.all_through() > last;
-        following.is_live() && waited_ms >= least_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
+        let has_news = self.all_reported_through() > last;
+        following.is_live() && waited_ms >= interval_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
     }
 
-    /// Reports all touched sessions, and asks whether that has arrived. `observer`: on its behalf.
+    /// Reports all touched sessions and requests a lease, on behalf of `observer` if given.
     pub fn request(
         &self,
         observer: Option<LinkId>,
@@ -125,7 +134,7 @@ impl Leases {
         following.flush_touches(settings, cx);
         let observers = following.observers();
         let terms = Terms {
-            age_ms: now.millis_since(self.all_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
+            age_ms: now.millis_since(self.all_reported_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
             is_mixed: observers.is_some_and(|it| it.are_mixed()),
             is_behind_expiry: false,
             identity,
@@ -140,17 +149,16 @@ impl Leases {
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
-            through: self.through.clone(),
+            through: self.reported_through.clone(),
             observer,
         });
         if observer.is_none() {
-            following.lease_requests.last = now;
+            following.lease_requests.last_asked_at = now;
         }
         cx.steps.learner(|out| following.learner.ask_for_lease(terms, out));
     }
 
-    /// The oldest request is answered. `leader`: the ensemble's, which is not the one that answers if that is an
-    /// observer master.
+    /// Handles the answer to the oldest request. `leader` is the ensemble's leader, even if an observer master answers.
     pub fn on_granted(
         &mut self,
         following: &mut Following,
@@ -163,27 +171,34 @@ impl Leases {
         let Some(LeaseRequest { at, through, observer }) = following.lease_requests.unanswered.pop_front() else {
             return;
         };
-        // Apache's servers answer as long as they take themselves for the leader. Their successor waits for as long.
+        // An Apache server answers while it believes that it leads. The next leader waits out that time.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
-        // Their observer masters pass the request on at once, but touches only every half tick.
-        let is_second_hand = following.leader() != leader;
-        let lag_ms = if is_second_hand && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
+        // An Apache observer master forwards the request at once, but touches only every half tick.
+        let is_via_master = following.leader() != leader;
+        let lag_ms = if is_via_master && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer {
             cx.steps.master(|out| following.master().grant(link, terms, expiring.as_deref(), out));
         }
         let (took_ms, round_trip_ms) = (cx.now.mono.millis_since(at), &mut following.lease_requests.round_trip_ms);
         *round_trip_ms = took_ms.min(*round_trip_ms + ROUND_TRIP_RISE_MS);
-        self.led = self.led.max(at.minus_ms(terms.age_ms));
+        self.quorum_confirmed_at = self.quorum_confirmed_at.max(at.minus_ms(terms.age_ms));
         // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
         if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
-            self.unshared = [(self.led, through.iter().map(|through| self.led.min(*through)).collect())].into();
+            self.unshared = [(
+                self.quorum_confirmed_at,
+                through.iter().map(|through| self.quorum_confirmed_at.min(*through)).collect(),
+            )]
+            .into();
         }
-        // Without an age, the leader and this member are a quorum.
+        // An age of 0 means that the leader and this member form a quorum.
         self.unshared.truncate(UNANSWERED_MAX);
         self.unshared.push_back((if terms.age_ms == 0 { at } else { cx.now.mono }, through.clone()));
-        // The summary must have all that the shards have served under earlier leaders.
-        if self.all_through() > *following.lease_requests.first.get_or_insert(at) && !is_apache && !is_second_hand {
+        // The summary must include every touch that the shards received under earlier leaders.
+        if self.all_reported_through() > *following.lease_requests.first_asked_at.get_or_insert(at)
+            && !is_apache
+            && !is_via_master
+        {
             cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
         }
         expiring.iter().filter(|all| !all.is_empty()).for_each(|all| disconnect_expiring(all, cx));
@@ -192,13 +207,13 @@ impl Leases {
         self.tell_shards(reported, service, cx);
     }
 
-    /// A leader renews its shards' lease whenever a quorum has answered again. It has their touches before it ends any
-    /// session. Does nothing in other roles.
+    /// On the leader, renews the shards' lease after each quorum confirmation. No report is awaited, because expiry
+    /// itself waits for the local shards' touches.
     pub fn renew_as_leader(&mut self, role: &Role, service: Service, cx: &mut Context<'_>) {
         if let Role::Leading(leader) = role
-            && leader.led() > self.led
+            && leader.led() > self.quorum_confirmed_at
         {
-            self.led = leader.led();
+            self.quorum_confirmed_at = leader.led();
             self.tell_shards(|_| leader.led(), service, cx);
         }
     }
@@ -206,7 +221,7 @@ impl Leases {
     /// This leader has relayed all that its shards have reported.
     pub fn on_relayed(&mut self, now: Instant) {
         self.unshared.truncate(UNANSWERED_MAX);
-        self.unshared.push_back((now, self.through.clone()));
+        self.unshared.push_back((now, self.reported_through.clone()));
     }
 
     pub fn on_role_ended(&mut self) {
@@ -216,26 +231,27 @@ impl Leases {
 
     /// The service has changed, so no connection is left. Until the leader has answered, no client gets its session.
     pub fn begin(&mut self, me: ServerId, service: Service, cx: &mut Context<'_>) {
-        self.shared.fill(cx.now.mono);
+        self.shared_through.fill(cx.now.mono);
         self.touches.note_contact(me, cx.now.mono);
         self.tell_shards(|_| Instant::default(), service, cx);
     }
 
     fn tell_shards(&mut self, reported: impl Fn(usize) -> Instant, service: Service, cx: &mut Context<'_>) {
-        assert!(self.led <= cx.now.mono, "a quorum is confirmed for the future");
-        while let Some((_, through)) = self.unshared.pop_front_if(|(at, _)| *at <= self.led) {
-            self.shared.iter_mut().zip(through).for_each(|(shared, through)| *shared = through.max(*shared));
+        assert!(self.quorum_confirmed_at <= cx.now.mono, "a quorum is confirmed for the future");
+        while let Some((_, through)) = self.unshared.pop_front_if(|(at, _)| *at <= self.quorum_confirmed_at) {
+            self.shared_through.iter_mut().zip(through).for_each(|(shared, through)| *shared = through.max(*shared));
         }
-        for (shard, shared) in self.shared.iter().enumerate().filter(|_| service == Service::Everybody) {
-            let lease = Lease { reported: reported(shard), led: self.led.min(shared.plus_ms(UNSHARED_MS_MAX)) };
+        for (shard, shared) in self.shared_through.iter().enumerate().filter(|_| service == Service::Everybody) {
+            let lease =
+                Lease { reported: reported(shard), led: self.quorum_confirmed_at.min(shared.plus_ms(UNSHARED_MS_MAX)) };
             cx.out.mail.push((ShardId(shard as u16), ToShard::Lease(lease)));
         }
     }
 
-    /// A learner has joined with its clients, and repeats the touches that no quorum may have. To repeat older ones would
-    /// prolong dead clients' sessions. A new leader also lacks the timeouts that have grown since a session's creation.
+    /// After a learner rejoins with its clients, resends the touches that a quorum may lack. Older touches would
+    /// prolong dead clients' sessions. Also resends raised timeouts, which a new leader does not know.
     pub fn claim_sessions(&self, following: &mut Following, has_grown: impl Fn(Origin) -> bool, core: &Core) {
-        let since = self.shared.iter().copied().fold(self.led, Instant::min);
+        let since = self.shared_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         let is_due = |session| {
             core.sessions
                 .client_of(session)
@@ -246,19 +262,19 @@ impl Leases {
     }
 
     /// The last time at which a quorum is known to have followed the leader.
-    pub fn led(&self) -> Instant {
-        self.led
+    pub fn quorum_confirmed_at(&self) -> Instant {
+        self.quorum_confirmed_at
     }
 
-    /// Whether this member has had no news of a quorum for longer than the shortest lease.
-    pub fn is_out_of_touch(&self, now: Instant) -> bool {
-        now.millis_since(self.led) > limits::LEASE_FLOOR_MS
+    /// Whether the last quorum confirmation is older than the shortest lease.
+    pub fn is_quorum_overdue(&self, now: Instant) -> bool {
+        now.millis_since(self.quorum_confirmed_at) > limits::LEASE_FLOOR_MS
     }
 }
 
-/// The leader has proposed the end of these sessions. Their connections must not live on the next lease.
+/// Disconnects the sessions whose expiry the leader has proposed, so that the next lease does not cover them.
 fn disconnect_expiring(sessions: &[SessionId], cx: &mut Context<'_>) {
-    // A follower has that proposal, and the hang-up waits for its commit. So may that of an earlier connection.
+    // A follower queues a hang-up until the expiry commits. Send those now, including any for earlier connections.
     let waiting = cx.core.waiting.take_answers(|_, answer| matches!(answer.kind, AnswerKind::Hangup));
     let owners = Vec::from_iter(sessions.iter().filter_map(|session| cx.core.sessions.client_of(*session)));
     for origin in waiting.into_iter().map(|answer| answer.to).chain(owners) {

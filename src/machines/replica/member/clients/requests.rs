@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   learner:  Sent --its transaction comes--> Proposed --committed--> Done
-//!               ^------------ cut ---------------'  ^
+//!               ^--------- truncation -----------'  ^
 //!   leader:   Ordered ---------- deposed -----------'   (a sync becomes Sent)
 //! ```
 //!
@@ -257,16 +257,16 @@ impl Requests {
         }
     }
 
-    /// The proposals behind `to` are cut, and these answers with them. Returns the connections that have lost an answer
-    /// which no request here will bring again.
-    pub fn on_cut(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
+    /// The proposals behind `to` are truncated, and these answers with them. Returns the connections that have lost an
+    /// answer which no request here will bring again.
+    pub fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
         let mut again = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
-            let is_cut = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
-            if let (Request::Write(write, _), State::Proposed(zxid), true) = (&request, state, is_cut) {
+            let is_truncated = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
+            if let (Request::Write(write, _), State::Proposed(zxid), true) = (&request, state, is_truncated) {
                 again.insert((zxid, write.origin));
             }
-            self.push(request, if is_cut { State::Sent } else { state });
+            self.push(request, if is_truncated { State::Sent } else { state });
         }
         let is_lost = |(zxid, Answer { to, kind }): &(Zxid, Answer)| {
             !(matches!(kind, AnswerKind::Reply { .. }) && (is_barrier(*to) || again.remove(&(*zxid, *to))))

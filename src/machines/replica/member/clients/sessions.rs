@@ -28,7 +28,7 @@ use super::grants::Grants;
 use super::requests::{Request, Requester, Requests, State};
 use super::shutdown::Shutdown;
 use crate::replica::EnsembleSettings;
-use crate::replica::core::cut::CutSession;
+use crate::replica::core::truncation::TruncatedSession;
 use crate::replica::core::{Admitted, Core};
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::creation;
@@ -37,7 +37,7 @@ use crate::replica::member::role::Role;
 pub struct Clients {
     pub grants: Grants,
     /// The open connections with a longer timeout than their sessions were opened with.
-    pub longer: BTreeSet<Origin>,
+    pub raised_timeouts: BTreeSet<Origin>,
     service: Service,
     /// Sessions that only this member knows.
     local: LocalSessions,
@@ -49,7 +49,7 @@ impl Clients {
     pub fn new(tick_ms: u64) -> Clients {
         Clients {
             grants: Grants::default(),
-            longer: BTreeSet::new(),
+            raised_timeouts: BTreeSet::new(),
             service: Service::Nobody,
             local: LocalSessions::new(tick_ms),
             shutdown: None,
@@ -64,7 +64,7 @@ impl Clients {
         &self.local
     }
 
-    /// The connection of this server that has the session, be that a global or a local one.
+    /// The connection on this server that owns the session, global or local.
     #[inline]
     pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
         core.sessions.client_of(session).or_else(|| self.local.owner(session))
@@ -74,7 +74,7 @@ impl Clients {
     pub(super) fn change_service(&mut self, service: Service, cx: &mut Context<'_>) {
         self.service = service;
         self.local.clear();
-        self.longer.clear();
+        self.raised_timeouts.clear();
         if service == Service::Everybody {
             cx.core.release(cx.out);
         }
@@ -87,7 +87,7 @@ impl Clients {
         self.shutdown.is_some()
     }
 
-    /// The orderly stop, which the first call begins.
+    /// The state of the graceful shutdown, which the first call starts.
     pub(super) fn shutdown(&mut self, now: Instant) -> &mut Shutdown {
         self.shutdown.get_or_insert(Shutdown::Transferring { since: now })
     }
@@ -97,7 +97,7 @@ impl Clients {
         let Connect { origin, session, .. } = *connect;
         let opened_ms = cx.core.sessions.table.timeout_ms(session).or_else(|| self.local.opened_ms(session));
         if let Some(timeout_ms) = opened_ms.filter(|opened_ms| *opened_ms < connect.timeout_ms) {
-            self.longer.insert(origin);
+            self.raised_timeouts.insert(origin);
             cx.out.mail.push((origin.shard, ToShard::Opened { conn: origin.conn, timeout_ms }));
         }
     }
@@ -150,7 +150,7 @@ impl Clients {
         }
         if session != SessionId::NONE && cx.core.sessions.table.contains(session) {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
-                tracing::info!(%session, left_out, "a session of the ensemble is not renewed by a read-only server");
+                tracing::info!(%session, left_out, "a read-only server cannot renew a global session");
             }
             return disconnect(origin, role, cx);
         }
@@ -164,11 +164,11 @@ impl Clients {
     /// A connection is gone. Its session waits without an owner for the next one, or for its expiry.
     pub fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
         self.local.release(session, origin);
-        if self.longer.contains(&origin) && mark("a closed connection claims no timeout") {
-            self.longer.remove(&origin);
+        if self.raised_timeouts.contains(&origin) && mark("a closed connection claims no timeout") {
+            self.raised_timeouts.remove(&origin);
         }
-        // A server that also knows other members' clients keeps the owner until the session is renewed: a request may
-        // still be on its way from the member where the client was before, and must be seen to come too late.
+        // A leader or observer master keeps the owner until the session is renewed, so that it can refuse a late
+        // request from the client's previous member.
         if !role.orders() && !role.is_observer_master() {
             core.sessions.on_gone(session, origin);
         }
@@ -208,15 +208,15 @@ impl Clients {
         self.submit_upgrade(session, timeout_ms, role, requests, cx);
     }
 
-    /// The session is an upgrading one again.
-    pub fn repeat_upgrade(&mut self, cut: &CutSession, core: &Core) {
-        let CutSession { session, origin, opened_ms, live_ms } = *cut;
+    /// Returns a session to the upgrading state after its createSession was truncated.
+    pub fn repeat_upgrade(&mut self, truncated: &TruncatedSession, core: &Core) {
+        let TruncatedSession { session, origin, opened_ms, live_ms } = *truncated;
         self.local.open(session, opened_ms, origin, core.sessions.clock.now());
         self.local.renew(session, live_ms, origin, core.sessions.clock.now());
         self.local.upgrade(session);
     }
 
-    /// Gets a session whose upgrade has begun into the log.
+    /// Proposes or forwards the createSession of an upgrading session.
     pub fn submit_upgrade(
         &mut self,
         session: SessionId,
@@ -246,7 +246,7 @@ impl Clients {
         true
     }
 
-    /// The client of a local session ends it: no transaction, but its answer comes in line.
+    /// Closes a local session at its client's request. No transaction is logged, but the reply keeps its order.
     pub fn close_local(&mut self, submit: &Submit, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         let Submit { origin, session, xid, .. } = *submit;
         self.local.close(session);
@@ -258,7 +258,7 @@ impl Clients {
         if !requests.is_waiting(session) {
             return cx.core.answer(origin, kind);
         }
-        // The leader answers a sync behind all that was asked before it.
+        // The leader answers a sync after all earlier requests.
         let mut body = Vec::new();
         Writer(&mut body).string("/");
         requests.send(
@@ -286,7 +286,11 @@ impl Clients {
             let telemetry = &mut cx.core.telemetry;
             telemetry.metrics.count(Counter::StaleSessionsExpired);
             if let Some(left_out) = telemetry.session_log.allow(cx.now.mono) {
-                tracing::info!(%session, left_out, "local session expired: its client was silent for the session timeout");
+                tracing::info!(
+                    %session,
+                    left_out,
+                    "local session expired: its client was silent for the session timeout"
+                );
             }
             if let Some(origin) = owner {
                 disconnect(origin, role, cx);
@@ -317,9 +321,9 @@ impl Clients {
         }
     }
 
-    /// Whether a learner's client may write under a session that is not known here: it may be local there. Not one of
-    /// this server's own making: those it would know. Nor one that has ended. (ZK: LeaderSessionTracker.checkSession
-    /// tells its own by the top byte, which a learner may share.)
+    /// Whether an unknown session may be local to a learner, and so may write. False if this server issued the id, or
+    /// the session has ended. (ZK: LeaderSessionTracker.checkSession recognizes its own ids by the top byte, which a
+    /// learner may share.)
     pub fn may_be_local_elsewhere(&self, session: SessionId, core: &Core) -> bool {
         let may_live = core.sessions.ended.as_ref().is_some_and(|ended| !ended.contains(session));
         let is_own = core.sessions.ids.has_given(session) || self.local.is_local(session);

@@ -59,14 +59,19 @@ impl Member {
             return;
         }
         // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put
-        // something there that was never committed, the next one cuts it, and the observer asks for a snapshot.
+        // something there that was never committed, the next one truncates it, and the observer asks for a snapshot.
         let logs = self.settings.logs();
         let last = if logs { core.storage.journal.last_durable() } else { core.zxids.proposed };
         let current = self.epochs.current();
         if Epoch::of(last) > current && self.may_vote && logs {
             // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
             // server is the voter that it was before (spec: quorum 1, 25 E-1).
-            tracing::warn!(code = "RK3202", %last, epoch = current.0, "truncating the transactions of an unfinished synchronization");
+            tracing::warn!(
+                code = "RK3202",
+                %last,
+                epoch = current.0,
+                "truncating the transactions of an unfinished synchronization"
+            );
             return core.storage.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
         }
         core.zxids.proposed = last;
@@ -86,7 +91,8 @@ impl Member {
     }
 
     pub(super) fn tick_election(&mut self, cx: &mut Context<'_>) {
-        // The candidate is back with another ensemble's disk. Nobody counts votes for it, so this round could never end.
+        // The candidate is back with another ensemble's disk. Nobody counts votes for it, so this round could never
+        // end.
         let is_in_vain = matches!(self.role, Role::Looking) && self.voting.mesh().is_foreign(self.voting.leader());
         if is_in_vain
             && cx.core.storage.files_before_next_batch == 0
@@ -272,7 +278,7 @@ impl Member {
         }
         self.false_alarms.tick(self.orders(), cx.now.mono);
         if self.is_in_epoch() {
-            self.clients.grants.tick(self.leases.led(), &self.requests, cx);
+            self.clients.grants.tick(self.leases.quorum_confirmed_at(), &self.requests, cx);
         }
         self.tick_touches(cx);
         match &mut self.role {
@@ -309,7 +315,12 @@ impl Member {
     }
 
     fn look_again(&mut self, why: &str, cx: &mut Context<'_>) {
-        tracing::warn!(code = "RK3101", why, state = self.state_name(), "role ended; looking for a leader");
+        tracing::warn!(
+            code = "RK3101",
+            why,
+            state = self.state_name(),
+            "stopped leading or following; looking for a leader"
+        );
         if self.settings.observer {
             // Observers wait a random time, so that they do not disturb the voters' election all at once.
             let delay_ms = self.dialler.random_delay_ms(self.settings.observer_election_delay_ms);
@@ -409,7 +420,7 @@ impl Member {
         let has_lineage = self.may_vote && !self.is_newcomer;
         // After a start the whole log counts as committed, though its end may not be. So the last snapshot but one
         // stays outside an epoch, unless no epoch can be reached without its room. Then the newest one counts, because
-        // only a leader could tell of its commit. A cut that then fails is healed by the leader's snapshot.
+        // only a leader could tell of its commit. A truncation that then fails is healed by the leader's snapshot.
         let committed = match (self.is_in_epoch(), core.storage.snapshots.space.is_full()) {
             (true, _) => core.zxids.committed,
             (false, true) if mark("a full member without a leader keeps one snapshot") => core.zxids.proposed,

@@ -117,9 +117,9 @@ impl Voting {
         let current = current.max(Epoch(is_not_new.into()));
         if last.is_some() && is_newcomer && settings.view.is_voter(settings.me) {
             tracing::info!(
-                "the disk is empty: in case it replaces another one, this server votes only if all voters say that they have nothing. \
-                 If this ensemble is to begin without all of them, or from a standalone server, create the file `initialize` in dataDir \
-                 and start again"
+                "the disk is empty: in case it replaces another one, this server votes only if all voters report \
+                 empty disks. If this ensemble is to begin without all of them, or from a standalone server, create \
+                 the file `initialize` in dataDir and start again"
             );
             cx.steps.election(|out| self.election.look_as_newcomer(now, out));
         } else {

@@ -107,7 +107,7 @@ impl Member {
 //
 // To Zab the backup is the last proposal of an epoch: it has the next zxid, and at first only the leader has it on
 // disk. The leader then begins a planned epoch. No transactions lead to its lineage, so every learner is sent a
-// snapshot. If another leader comes first, the backup is cut like any proposal without a quorum.
+// snapshot. If another leader comes first, the backup is truncated like any proposal without a quorum.
 //
 // A backup with later zxids than the ensemble has waits for one more planned epoch, whose number is above them.
 impl Member {

@@ -30,8 +30,8 @@ const COUNTER_URGENT: u32 = 0xf800_0000;
 /// synchronization afterwards.
 const LAG_MS_MAX: u64 = 10;
 
-/// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could use
-/// the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
+/// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could
+/// use the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
 const OUTGROWN_PAUSE_MS_MIN: u64 = 5_000;
 const OUTGROWN_PAUSE_MS_MAX: u64 = 20 * 60_000;
 
@@ -122,10 +122,7 @@ impl EpochChange {
             return false;
         }
         if leader.is_outgrown() && now >= self.outgrown_pause_end {
-            tracing::info!(
-                epoch = leader.next_epoch(),
-                "a voter has promised a later epoch than this one: a new one begins"
-            );
+            tracing::info!(epoch = leader.next_epoch(), "a voter has accepted a later epoch: starting a new epoch");
             self.outgrown_pause_end = now.plus_ms(outgrown_pause_ms(leader.next_epoch() - leader.epoch()));
             return true;
         }

@@ -21,8 +21,8 @@ use crate::replica::member::role::Role;
 use crate::replica::recovery::put_committed;
 use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
 
-/// A snapshot costs a ringkeeper its clients and its lineage, so it gets a stretch of this length however small the tree is.
-/// A much longer one would not arrive within the hold, and would delay a quorum that needs this learner.
+/// A snapshot costs a ringkeeper its clients and its lineage, so it gets a stretch of this length however small the
+/// tree is. A much longer one would not arrive within the hold, and would delay a quorum that needs this learner.
 const SHORT_STRETCH_BYTES: u64 = 16 << 20;
 
 pub struct LearnerSync {
@@ -100,7 +100,8 @@ impl LearnerSync {
         }
     }
 
-    /// Between two roles, all that is logged counts as lineage. The next leader decides whether it is committed or cut.
+    /// Between two roles, all that is logged counts as lineage. The next leader decides whether it is committed or
+    /// truncated.
     pub fn keep_uncommitted(&mut self) {
         for (zxid, record) in std::mem::take(&mut self.uncommitted) {
             self.committed_log.push(zxid, record);
@@ -137,13 +138,17 @@ impl LearnerSync {
         let fork = self
             .committed_log
             .fork_of(learner_last)
-            .filter(|_| is_ringkeeper && mark("a learner cuts the end of an earlier epoch"));
-        let cut = fork.map(|to| Packet::bare(PacketKind::Trunc, to));
+            .filter(|_| is_ringkeeper && mark("a learner truncates the end of an earlier epoch"));
+        let trunc = fork.map(|to| Packet::bare(PacketKind::Trunc, to));
         let learner_last = fork.unwrap_or(learner_last);
         match self.committed_log.plan(learner_last, settings.force_snapshot) {
-            Plan::Diff { zxid, after } => {
-                self.send_lineage(link, cut.unwrap_or(Packet::bare(PacketKind::Diff, zxid)), after, role.learners(), cx)
-            }
+            Plan::Diff { zxid, after } => self.send_lineage(
+                link,
+                trunc.unwrap_or(Packet::bare(PacketKind::Diff, zxid)),
+                after,
+                role.learners(),
+                cx,
+            ),
             Plan::Trunc { to } => self.send_lineage(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
             Plan::Older => {
                 let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
@@ -159,7 +164,7 @@ impl LearnerSync {
                 }
                 self.read_stretch(
                     order,
-                    cut.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),
+                    trunc.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),
                     role.learners(),
                     cx,
                 )
@@ -217,7 +222,13 @@ impl LearnerSync {
         self.stretches.insert(link);
         self.unread.insert(link);
         self.reading_ms.get_or_insert(0);
-        tracing::info!(mode = "Diff", %after, %through, bytes_max, "searching the journal for a learner's missing transactions");
+        tracing::info!(
+            mode = "Diff",
+            %after,
+            %through,
+            bytes_max,
+            "searching the journal for a learner's missing transactions"
+        );
         cx.out.stretches.push(StretchEffect::Read(order));
         cx.steps.master(|out| {
             learners.await_stretch(link, first.to_bytes());

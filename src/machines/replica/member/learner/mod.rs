@@ -3,13 +3,12 @@
 //!
 //! Until UPTODATE clients are shown nothing: what a leader calls committed is so only once a quorum follows it.
 //!
-//! `cut.rs` has TRUNC. After SNAP the new state is kept in memory alone until NEWLEADER; then it becomes a snapshot
-//! with a journal of its own, published by one rename (`core/lineage.rs`). A link that breaks before that leaves the disk
-//! as it was, and memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
+//! `truncation.rs` has TRUNC. After SNAP the new state is kept in memory alone until NEWLEADER; then it becomes a
+//! snapshot with a journal of its own, published by one rename (`core/lineage.rs`). A link that breaks before that
+//! leaves the disk as it was, and memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
 //!
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
-mod cut;
 pub mod dialling;
 pub mod following;
 pub mod forwarding;
@@ -17,6 +16,7 @@ mod matching;
 mod rejoin;
 mod suspicion;
 pub mod sync;
+mod truncation;
 
 use std::net::IpAddr;
 
@@ -217,8 +217,8 @@ impl Member {
         following.on_ping(zxid, &self.settings, cx);
     }
 
-    /// If the tree has differed from that of Apache's leader for long, takes its snapshot, but only while the other voters
-    /// are a quorum. Of several ringkeepers that differ, each counts only on those with lower ids.
+    /// If the tree has differed from that of Apache's leader for long, takes its snapshot, but only while the other
+    /// voters are a quorum. Of several ringkeepers that differ, each counts only on those with lower ids.
     fn heal_when_spared(&mut self, cx: &mut Context<'_>) {
         let Some(supporters) = self.role.following().sync.poll_for_healing(cx.now.mono) else { return };
         let (me, view) = (self.settings.me, &self.settings.view);
@@ -292,7 +292,11 @@ impl Member {
                     cx.core.disk().publish_continuation(self.snapshot_epoch().0, cx.now, cx.out);
                 }
                 Err(what) => {
-                    tracing::error!(code = "RK3203", %what, "the journal has no state of an adopted epoch; requesting a snapshot");
+                    tracing::error!(
+                        code = "RK3203",
+                        %what,
+                        "the journal has no state of an adopted epoch; requesting a snapshot"
+                    );
                     cx.core.storage.lineage = LineageState::Same;
                     self.may_vote = false;
                 }
@@ -301,12 +305,16 @@ impl Member {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
                     self.on_lineage_replaced(cx);
-                    self.cut_journal(cx);
+                    self.truncate_journal(cx);
                 }
                 Err(why) => {
                     // Not a zxid of ours: only a snapshot can bring the lineages together (spec: quorum 25, T-9,
                     // D-11).
-                    tracing::error!(code = "RK3203", %why, "cannot truncate the journal at the leader's zxid; requesting a snapshot");
+                    tracing::error!(
+                        code = "RK3203",
+                        %why,
+                        "cannot truncate the journal at the leader's zxid; requesting a snapshot"
+                    );
                     cx.core.storage.lineage = LineageState::Apart;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
@@ -349,8 +357,8 @@ impl Member {
         cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
     }
 
-    /// The log ends in an epoch that is not current yet, so it may have to be cut again. A snapshot of it would sooner
-    /// or later take the place of those before the cut.
+    /// The log ends in an epoch that is not current yet, so it may have to be truncated again. A snapshot of it would
+    /// sooner or later take the place of those before the truncation.
     pub(super) fn is_unadopted(&self, core: &Core) -> bool {
         self.settings.logs() && Epoch::of(core.zxids.proposed) > self.epochs.current()
     }

@@ -1,7 +1,7 @@
 //! A follower returns to its leader with proposals that still wait for a quorum.
 //!
 //! The leader sends TRUNC to its last commit, and then those proposals again. A leader never drops a proposal within
-//! its epoch, so the follower need not cut them: it only acknowledges the proposals once more.
+//! its epoch, so the follower need not truncate them: it only acknowledges the proposals once more.
 
 use std::collections::VecDeque;
 
@@ -31,7 +31,7 @@ impl Member {
             && mark("a returning follower keeps outstanding proposals");
         let following = self.role.following();
         if !keeps_proposals {
-            return self.cut_behind(to, cx);
+            return self.truncate_after(to, cx);
         }
         tracing::info!(mode = "Diff", after = %last, committed = %to, "synchronizing");
         let committed = Some(cx.core.zxids.committed).filter(|it| *it > to.max(epoch.begin())).unwrap_or(to);

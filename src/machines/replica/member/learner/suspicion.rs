@@ -67,7 +67,7 @@ impl Member {
         let (now, is_elector, following) = (cx.now.mono, self.is_elector(), self.role.following());
         let leader = following.leader();
         let inquiry = following.suspicion.inquiry.get_or_insert_with(|| {
-            tracing::info!(%leader, "the leader is silent: asking the voters");
+            tracing::info!(%leader, "the leader is silent: asking the voters whether they still reach it");
             self.voting.begin_inquiry();
             Inquiry {
                 since: now,

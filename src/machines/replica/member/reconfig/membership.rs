@@ -1,8 +1,8 @@
 //! The lists of servers that a member knows, and its guests. The active list and the offered one are in the settings.
 //!
 //! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its lineage is, and goes when
-//! that lineage is cut. An *offered* list stands in no transaction: the first leader gives the operator's list its
-//! first version this way, and Apache's leader may bring a proposal that never reached its log. It is kept in
+//! that lineage is truncated. An *offered* list stands in no transaction: the first leader gives the operator's list
+//! its first version this way, and Apache's leader may bring a proposal that never reached its log. It is kept in
 //! `zoo.cfg.dynamic.next`.
 //!
 //! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip
@@ -162,7 +162,11 @@ impl Membership {
         let header = TxnHeader { session: SessionId::NONE, cxid: Xid(0), zxid: Zxid(active.version), time: now.wall };
         let set = Txn::Reconfig { path: path::CONFIG.into(), data: Some(text.as_bytes().into()), version: -1 };
         if let Err(error) = core.tree.apply(&header, &set, &mut changes) {
-            tracing::warn!(code = "RK3205", error = error.code(), "there is no znode for the list of members");
+            tracing::warn!(
+                code = "RK3205",
+                error = error.code(),
+                "/zookeeper/config is missing: clients cannot read the member list"
+            );
         }
         core.tree.extend_checkpoint();
         changes
@@ -199,7 +203,12 @@ impl Membership {
         });
         next.map_err(|why| {
             if let Some(left_out) = core.telemetry.session_log.allow(cx.now.mono) {
-                tracing::info!(session = %submit.session, why = format!("{why:.200}"), left_out, "a reconfig is refused");
+                tracing::info!(
+                    session = %submit.session,
+                    why = format!("{why:.200}"),
+                    left_out,
+                    "a reconfig is refused"
+                );
             }
             ErrorCode::BadArguments
         })

@@ -1,4 +1,4 @@
-//! TRUNC: a learner drops the proposals that its leader lacks, and keeps its clients (`core/cut.rs`).
+//! TRUNC: a learner drops the proposals that its leader lacks, and keeps its clients (`core/truncation.rs`).
 
 use ringkeeper_state::mail::AnswerKind;
 use ringkeeper_wire::base::Zxid;
@@ -10,11 +10,17 @@ use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
 impl Member {
-    pub(super) fn cut_behind(&mut self, to: Zxid, cx: &mut Context<'_>) {
+    pub(super) fn truncate_after(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        tracing::warn!(code = "RK3202", mode = "Trunc", to = %to, from = %core.zxids.proposed, "synchronizing: truncating uncommitted transactions");
+        tracing::warn!(
+            code = "RK3202",
+            mode = "Trunc",
+            to = %to,
+            from = %core.zxids.proposed,
+            "synchronizing: truncating uncommitted transactions"
+        );
         if to == core.storage.journal.last_durable() && to == core.zxids.proposed {
-            return self.go_on_behind_cut(cx);
+            return self.finish_truncation(cx);
         }
         if !core.return_to(to, cx.out) {
             // The proposals were read at the start, so the shards have them too.
@@ -22,10 +28,10 @@ impl Member {
         }
         // The beginning of an epoch is no transaction, and may be committed behind `to`.
         let kept = to.max(core.zxids.committed);
-        let mut lost = self.requests.on_cut(kept, core.waiting.cut_behind(kept));
-        for it in core.cut_sessions(&lost) {
+        let mut lost = self.requests.on_truncated(kept, core.waiting.truncate_after(kept));
+        for it in core.truncate_sessions(&lost) {
             let was_local = self.settings.local_sessions && core.sessions.ids.has_given(it.session);
-            if was_local && mark("a cut upgrade is repeated") {
+            if was_local && mark("a truncated upgrade is repeated") {
                 self.clients.repeat_upgrade(&it, core);
             } else {
                 lost.insert(it.origin);
@@ -35,19 +41,19 @@ impl Member {
         self.membership.read_logged(&self.settings, core);
         self.membership.announce(&mut self.voting, &self.settings, cx.out);
         self.learner_sync.restart(to);
-        self.cut_journal(cx);
+        self.truncate_journal(cx);
     }
 
-    /// Memory is back at the leader's zxid. Unless the journal can follow, NEWLEADER will need a snapshot.
-    pub(super) fn cut_journal(&mut self, cx: &mut Context<'_>) {
+    /// Rewinds the journal to match the truncated tree. If that is impossible, NEWLEADER will need a snapshot.
+    pub(super) fn truncate_journal(&mut self, cx: &mut Context<'_>) {
         if let Role::Following(following) = &self.role
             && !(self.settings.logs() && cx.core.storage.begin_rewind(cx.core.zxids.proposed, following.epoch()))
         {
-            self.go_on_behind_cut(cx);
+            self.finish_truncation(cx);
         }
     }
 
-    pub(in super::super) fn go_on_behind_cut(&mut self, cx: &mut Context<'_>) {
+    pub(in super::super) fn finish_truncation(&mut self, cx: &mut Context<'_>) {
         if let Role::Following(following) = &mut self.role
             && !cx.core.storage.failed
         {

@@ -1,4 +1,4 @@
-//! Drops uncommitted proposals, at a cost in proportion to them.
+//! Truncation: drops uncommitted proposals, at a cost proportional to their number.
 //!
 //! No shard has seen these proposals. The replica's tree returns to a checkpoint, and the driver rewinds the journal.
 //! Where that cannot be done, the lineage is replaced (`lineage.rs`).
@@ -15,8 +15,8 @@ use super::{Core, LineageState};
 use crate::replica::recovery::{BootMedia, ProgressNote};
 use crate::replica::{Effects, Replica};
 
-/// A session whose createSession is among the cut proposals.
-pub struct CutSession {
+/// A session whose createSession is among the truncated proposals.
+pub struct TruncatedSession {
     pub session: SessionId,
     pub origin: Origin,
     pub opened_ms: i32,
@@ -43,12 +43,12 @@ impl RewindOrder {
 #[derive(Debug)]
 pub enum Rewound {
     Done(JournalEnd),
-    /// The journal is as it was.
+    /// The journal is unchanged.
     Refused(String),
     Failed(String),
 }
 
-/// The journal is to end at `to`.
+/// A pending rewind of the journal to `to`.
 #[derive(Clone, Copy)]
 pub struct Rewinding {
     pub to: Zxid,
@@ -56,15 +56,15 @@ pub struct Rewinding {
 }
 
 impl Core {
-    /// No transaction that is committed will be taken back.
+    /// Drops the undo state of committed transactions, which are never truncated.
     #[inline]
     pub fn forget_checkpoints(&mut self) {
         self.tree.forget_checkpoints(self.zxids.committed);
         while self.sessions.uncommitted.pop_front_if(|(zxid, ..)| *zxid <= self.zxids.committed).is_some() {}
     }
 
-    /// Takes the tree back to `to`, which sets memory apart from the disk. False if it has no such checkpoint: then
-    /// nothing has changed.
+    /// Rolls the tree back to `to`, so that memory and disk differ. Returns false, and changes nothing, if there is no
+    /// such checkpoint.
     pub fn return_to(&mut self, to: Zxid, out: &mut Effects) -> bool {
         self.forget_checkpoints();
         if !self.storage.lineage.is_same() || !mark("proposals are undone in memory") || !self.tree.return_to(to) {
@@ -75,9 +75,9 @@ impl Core {
         true
     }
 
-    /// Takes the sessions back to the last proposal. They keep their connections, but for those in `lost`. Returns the
-    /// connected sessions that exist no more.
-    pub fn cut_sessions(&mut self, lost: &BTreeSet<Origin>) -> Vec<CutSession> {
+    /// Rolls the sessions back to the last remaining proposal. Sessions keep their connections, except those in `lost`.
+    /// Returns the connected sessions that no longer exist.
+    pub fn truncate_sessions(&mut self, lost: &BTreeSet<Origin>) -> Vec<TruncatedSession> {
         let sessions = &mut self.sessions;
         let before = std::mem::replace(&mut sessions.table, SessionTable::new(self.settings.tick_ms));
         let mut kept = BTreeMap::from_iter(before.iter());
@@ -96,7 +96,7 @@ impl Core {
             let live_ms = before.live_timeout_ms(session).unwrap_or(opened_ms);
             match sessions.table.touch(session, sessions.clock.now(), live_ms) {
                 true => sessions.table.set_owner(session, Some(Owner::Conn(origin))),
-                false => unlogged.push(CutSession { session, origin, opened_ms, live_ms }),
+                false => unlogged.push(TruncatedSession { session, origin, opened_ms, live_ms }),
             }
         }
         unlogged
@@ -121,11 +121,12 @@ impl Storage {
         let last = self.journal.last_durable();
         // Within its epoch a leader may still count this member's acknowledgements, and sends the proposals again.
         // Some of them may have been committed early.
-        let is_dead = to < last && Epoch::of(last) < epoch;
-        let is_plain = self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
+        let is_of_older_epoch = to < last && Epoch::of(last) < epoch;
+        let is_idle_and_intact =
+            self.journal.landed_in().is_some() && self.journal.queued_batches() == 0 && !self.is_damaged();
         if self.can_rewind
-            && is_dead
-            && is_plain
+            && is_of_older_epoch
+            && is_idle_and_intact
             && !self.snapshots.has_any_behind(to)
             && mark("the journal is rewound")
         {
