@@ -5,7 +5,7 @@ use std::fmt;
 use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::Malformed;
 
-use super::phrases::ACCESS_DENIED;
+use ringkeeper_wire::phrases::ACCESS_DENIED;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Error {

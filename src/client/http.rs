@@ -13,8 +13,8 @@ use serde_json::Value;
 pub use transfer::{Head, Transfer};
 
 use super::diagnosis::Protocol;
-use super::phrases::{NEEDS_RINGKEEPER, WANTS_TLS};
 use super::{Error, Login, Options, dial, parse_address};
+use ringkeeper_wire::phrases::{NEEDS_RINGKEEPER, WANTS_TLS};
 
 pub const ADMIN_PORT: u16 = 8080;
 

@@ -26,7 +26,6 @@ mod extensions;
 mod handle;
 pub mod http;
 mod options;
-pub mod phrases;
 mod requests;
 pub mod roll;
 mod session;

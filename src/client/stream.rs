@@ -11,7 +11,7 @@ use mio::{Interest, Registry, Token};
 use ringkeeper_auth::tls::Session;
 use ringkeeper_wire::base::WallMs;
 
-use super::phrases::TLS_FAILED;
+use ringkeeper_wire::phrases::TLS_FAILED;
 
 /// Bytes of records that one read of a socket asks for.
 const INCOMING_BYTES: usize = 64 << 10;

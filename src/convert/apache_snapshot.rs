@@ -136,7 +136,7 @@ fn read_state<R: Read>(input: &mut Input<R>, rules: Rules, progress: &mut Progre
             Ok(end) => end,
             Err(SnapshotError::Bad { offset, what }) => {
                 input.offset = start + offset;
-                return match (what.contains("jute.maxbuffer"), rules.1) {
+                return match (what == ringkeeper_wire::phrases::FIELD_TOO_LONG, rules.1) {
                     (true, FIELD_BYTES_MAX) => bad("the file is damaged: no field can be as long as this one claims"),
                     (true, limit) => bad(format!("a field is longer than jute.maxbuffer allows here ({limit} bytes)")),
                     (false, _) => bad(what),

@@ -7,3 +7,4 @@
 pub mod base;
 pub mod codec;
 pub mod marks;
+pub mod phrases;

@@ -69,11 +69,11 @@ def operations(member: Member, login: str | None = None, **query: object) -> lis
 
 
 def reload(member: Member, settings: str) -> None:
-    taken = member.words.count("SIGHUP: taken")
+    taken = member.words.count("settings reloaded")
     member.settings += settings
     member.write_configuration()
     member.process.send_signal(signal.SIGHUP)
-    wait_for("the settings are taken", lambda: member.words.count("SIGHUP: taken") > taken, 10)
+    wait_for("the settings are taken", lambda: member.words.count("settings reloaded") > taken, 10)
 
 
 def same(found: object, due: object) -> None:

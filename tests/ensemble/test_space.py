@@ -418,7 +418,7 @@ def test_another_program_and_members():
 
         # Only the epoch needs room, and without this member there is no quorum.
         reload(full, FORBIDDEN)
-        says(full, "SIGHUP: taken")
+        says(full, "settings reloaded")
         leader = elect_without_room(cluster, full)
         (full.data / "filler").unlink()
         writer.check(full)

@@ -37,7 +37,7 @@ def reload(member, lines):
     before = len(member.words)
     member.cfg.write_text(member.cfg.read_text() + lines)
     member.process.send_signal(signal.SIGHUP)
-    wait_for("the signal is taken", lambda: any(end in member.words[before:] for end in ("SIGHUP: taken", "RK6020")), LONG)
+    wait_for("the signal is taken", lambda: any(end in member.words[before:] for end in ("settings reloaded", "RK6020")), LONG)
     return member.words[before:]
 
 
@@ -138,9 +138,9 @@ def sighup():
         expect(member.word("srvr") == "", "a second connection is let in")
 
         member.cfg.write_text(good + "ringkeeper.logLevel=error\n")
-        taken = member.words.count("SIGHUP: taken")
+        taken = member.words.count("settings reloaded")
         member.process.send_signal(signal.SIGHUP)
         wait_for("the first settings count again", lambda: member.word("ruok") == "imok", LONG)
         reload(member, "ringkeeper.logLevel=info\n")
-        expect(member.words.count("SIGHUP: taken") == taken + 1, "the level of the log has not changed")
+        expect(member.words.count("settings reloaded") == taken + 1, "the level of the log has not changed")
         client.exists("/two", watch=True)

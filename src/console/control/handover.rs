@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
-use ringkeeper_client::phrases::{ASK_THE_LEADER, NO_LEADER};
 use ringkeeper_wire::base::ServerId;
+use ringkeeper_wire::phrases::{ASK_THE_LEADER, NO_LEADER};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ringkeeper_client::phrases::RATE_LIMITED;
+use ringkeeper_wire::phrases::RATE_LIMITED;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::timeout;
 

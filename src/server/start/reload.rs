@@ -77,7 +77,7 @@ impl Reloader {
             tracing::warn!(code = "RK6021", "SIGHUP: these need a restart: {}", waiting.join(", "));
         }
         (self.source.on_taken)(&config);
-        tracing::info!("SIGHUP: taken: {}", if taken.is_empty() { "nothing new".into() } else { taken.join(", ") });
+        tracing::info!("settings reloaded: {}", if taken.is_empty() { "nothing new".into() } else { taken.join(", ") });
         self.running = config;
     }
 

@@ -104,7 +104,9 @@ impl<M: Machine> Cluster<M> {
                 let expired = self.ledger.on_claim(&format!("the restore of member {member}"), proposed)?;
                 self.ended(expired)
             }
-            (Err(why), proposed) if proposed.is_none() || !why.starts_with("Nothing was changed") => Ok(()),
+            (Err(why), proposed) if proposed.is_none() || !why.starts_with(ringkeeper_wire::phrases::NOT_RESTORED) => {
+                Ok(())
+            }
             (told, proposed) => Err(broken!([54], "a restore ends with {told:?}, and proposed {proposed:x?}")),
         }
     }

@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::http::Transfer;
-use ringkeeper_client::phrases::{ACCESS_DENIED, RATE_LIMITED, SWITCHED_OFF, TLS_FAILED, WANTS_TLS};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::phrases::{ACCESS_DENIED, RATE_LIMITED, SWITCHED_OFF, TLS_FAILED, WANTS_TLS};
 
 use super::contents::Contents;
 use super::directory::{Part, numbered};

@@ -9,12 +9,12 @@ use std::process::ExitCode;
 
 use ringkeeper_client::Options;
 use ringkeeper_client::http::{self, Transfer};
-use ringkeeper_client::phrases::NOT_RESTORED;
 use ringkeeper_client::roll::at_once;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::upwards;
 use ringkeeper_machines::replica::RestoreLimits;
 use ringkeeper_wire::base::{Zxid, path};
+use ringkeeper_wire::phrases::NOT_RESTORED;
 
 use super::contents::Contents;
 use super::members::{Limits, Member, MemberArgs, Members, Product};

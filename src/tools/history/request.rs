@@ -4,9 +4,9 @@ use std::io::{self, BufReader, ErrorKind, Read};
 use std::time::Duration;
 
 use ringkeeper_client::http::{self, Transfer};
-use ringkeeper_client::phrases::NEEDS_RINGKEEPER;
 use ringkeeper_client::{Error, Login, Options};
 use ringkeeper_history::records::{CONTENT_TYPE, Record};
+use ringkeeper_wire::phrases::NEEDS_RINGKEEPER;
 use serde::de::DeserializeOwned;
 
 use super::source::unreadable;

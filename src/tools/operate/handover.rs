@@ -1,7 +1,7 @@
 //! `ringkeeper handover`: asks a server to give its leadership to another one.
 
 use clap::Args;
-use ringkeeper_client::phrases::{ASK_THE_LEADER, NO_LEADER};
+use ringkeeper_wire::phrases::{ASK_THE_LEADER, NO_LEADER};
 
 use super::admin_port::AdminPort;
 

@@ -4,7 +4,7 @@
 use super::Malformed;
 
 /// Printed for the operator when this fault ends a link between members.
-const TOO_LONG: Malformed = Malformed("a field is longer than jute.maxbuffer can allow on this link");
+const TOO_LONG: Malformed = Malformed(crate::phrases::FIELD_TOO_LONG);
 
 /// Why a value could not be read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -120,7 +120,7 @@ impl Member {
         let keeps_leading = self.leads() || (self.epoch_change.is_planned() && !self.is_in_epoch());
         let outcome = match core.restore {
             Restore::Waiting(_) if keeps_leading => return self.orders(),
-            Restore::Waiting(_) => Err("Nothing was changed: this server has stopped leading"),
+            Restore::Waiting(_) => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
             Restore::Writing if !self.leads() || !self.epoch_change.is_planned() => Err(UNKNOWN),
             Restore::Spreading(zxid) if self.orders() => Ok(zxid),
             Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),

@@ -6,9 +6,14 @@ pub const ASK_THE_LEADER: &str = "leads: ask that one";
 pub const RATE_LIMITED: &str = "Try again in";
 pub const SWITCHED_OFF: &str = "switched off";
 pub const NOT_RESTORED: &str = "Nothing was changed";
+/// Begins with [`NOT_RESTORED`].
+pub const NOT_RESTORED_WITHOUT_LEADER: &str = "Nothing was changed: this server has stopped leading";
 
-// Written by this crate. The released `Error` and `Stream` give a cause only as a string.
+// Written by the client. Its released `Error` and `Stream` give a cause only as a string.
 pub const ACCESS_DENIED: &str = "access denied";
 pub const NEEDS_RINGKEEPER: &str = "this needs a ringkeeper server";
 pub const TLS_FAILED: &str = "TLS with";
 pub const WANTS_TLS: &str = "wants TLS";
+
+// The released `Malformed` and `SnapshotError` give a cause only as a string.
+pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allow on this link";
