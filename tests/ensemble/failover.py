@@ -10,6 +10,7 @@
   cut       the same for a leader that is cut off from the other members. Needs root; not in the default list
   hang      the leader's disk hangs, its journal alone and then all of it: the longest time without an acknowledged write, until another
             member has led for a second. Needs root; not in the default list
+  large     the leader of --znodes znodes is killed: the longest wait of a client that writes to a survivor. Not in the default list
   sessions  sessions over all servers, each with an ephemeral, when the leader is killed: how many are lost, how long until all are back
   fill      a follower with an empty directory in an ensemble with many znodes: from its start until it serves
   idle      resident memory of the three servers, an empty ensemble at rest
@@ -147,6 +148,31 @@ def kill(options):
         prepared(cluster)
         return figures("leader killed", [away(
             cluster, lambda leader: leader.kill(), lambda leader: leader.launch(), 60) for _ in range(options.kills)])
+
+
+def longest_wait(cluster):
+    """Of any writer on a survivor, when the leader is killed. The time that its process takes to end counts too."""
+    leader = cluster.leader()
+    with writing(cluster.others(leader)) as writers:
+        for writer in writers:
+            writer.times = [time.monotonic()]
+        leader.kill()
+        killed = time.monotonic()
+        wait_for("writes under the next leader", lambda: all(sum(at > killed for at in it.times) > 100 for it in writers), 120)
+    leader.launch()
+    cluster.wait_serving(cluster.members, 120)
+    cluster.settle(120)
+    return max(longest_gap(it.times) for it in writers)
+
+
+def large(options):
+    with Cluster(options.voters, tick=options.tick, init=60, heap="3g") as cluster:
+        prepared(cluster)
+        with cluster.leader().connect(timeout_ms=40000) as client:
+            client.load("/data", options.znodes, data=b"x" * 100)
+        cluster.settle(120)
+        waits = [longest_wait(cluster) for _ in range(options.kills)]
+        return figures(f"leader of {options.znodes} znodes killed", [(wait, wait) for wait in waits])
 
 
 def pause(options):
@@ -295,7 +321,8 @@ def calm(options):
         return told
 
 
-PARTS = {"kill": kill, "pause": pause, "cut": cut, "hang": hang, "sessions": sessions, "fill": fill, "idle": idle, "calm": calm}
+PARTS = {"kill": kill, "large": large, "pause": pause, "cut": cut, "hang": hang,
+         "sessions": sessions, "fill": fill, "idle": idle, "calm": calm}
 
 
 def main():
