@@ -2,7 +2,7 @@
 
     python3 tests/soak/rehearsal [--seed N]
 
-It takes the binary from RINGKEEPER_BIN, and builds release 0.2.0 from git unless RINGKEEPER_OLD_BIN names it.
+It takes the binary from RINGKEEPER_BIN, and builds release 0.3.0 from git unless RINGKEEPER_OLD_BIN names it.
 The seed fixes the first server, the order of events and their victims, but not the timing. A failed run keeps its logs.
 """
 
