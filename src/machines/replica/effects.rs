@@ -29,7 +29,7 @@ pub struct Effects {
     /// Carried out before `disk`.
     pub succession: Option<Succession>,
     pub disk: Vec<DiskEffect>,
-    /// Carried out after `disk`, as is `room`. Both come at the end of a turn.
+    /// Carried out after `disk`, as is `room`.
     pub rewind: Option<RewindOrder>,
     pub room: Option<RoomOrder>,
     /// For the audit log, in the order in which it was committed.

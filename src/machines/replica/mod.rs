@@ -130,6 +130,13 @@ impl Replica {
             None => self.core.on_turn_end(now, out),
             Some(member) => member.on_turn_end(&mut Turn { core: &mut self.core, now, out }),
         }
+        self.add_disk_orders(out);
+    }
+
+    /// Adds the orders that follow the disk effects so far. A measurement must not fall behind new segments, or they
+    /// use up the reserve.
+    #[inline]
+    fn add_disk_orders(&mut self, out: &mut Effects) {
         if let Some(order) = self.take_rewind() {
             out.rewind = Some(order);
         }
@@ -146,6 +153,7 @@ impl Replica {
             None => self.core.on_tick(now, out),
             Some(member) => member.on_tick(&mut Turn { core: &mut self.core, now, out }),
         }
+        self.add_disk_orders(out);
     }
 
     /// News of the disk: what became of a [`DiskEffect`](ringkeeper_state::journal::DiskEffect).
@@ -156,6 +164,7 @@ impl Replica {
             }
             (news, _) => self.core.on_disk(news, now, out),
         }
+        self.add_disk_orders(out);
     }
 
     /// The free space on the disk at the start. `boot`: the first effects, before they are carried out. Without this
