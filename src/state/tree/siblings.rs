@@ -1,5 +1,5 @@
-//! The order of siblings: by czxid and then by name, the greatest first. It depends on the znodes alone, so members with
-//! equal trees list children alike. Insertion and loading keep the order, and a listing pays nothing for it.
+//! The order of siblings: by czxid and then by [`rank`], the greatest first. It depends on the znodes alone, so members
+//! with equal trees list children alike. Insertion and loading keep the order, and a listing pays nothing for it.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,16 +7,31 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::base::Zxid;
 
 use super::slab::{NIL, Slab};
+use super::znode::Znode;
 
 /// A search leaves a shortcut after so many siblings.
 const STRIDE: usize = 16;
+
+/// The length comes first, so that a multi that counts upwards always inserts in front.
+#[inline]
+fn rank(node: &Znode) -> (usize, &[u8]) {
+    (node.path_bytes().len(), node.path_bytes())
+}
+
+/// A parent's slot, and a child's rank.
+type Key = (u32, usize, Box<[u8]>);
+
+fn key(parent: u32, node: &Znode) -> Key {
+    let (length, path) = rank(node);
+    (parent, length, path.into())
+}
 
 /// Starting points among the siblings that one multi creates. Without them, a multi would take quadratic time.
 #[derive(Default)]
 pub(super) struct Shortcuts {
     czxid: Zxid,
-    /// By parent and path. A slot may have been freed or reused since.
-    slots: BTreeMap<(u32, Box<[u8]>), u32>,
+    /// A slot may have been freed or reused since.
+    slots: BTreeMap<Key, u32>,
 }
 
 impl Shortcuts {
@@ -38,7 +53,7 @@ impl Shortcuts {
         while slab.precedes(slab.at(at).next, slot) {
             (at, steps) = (slab.at(at).next, steps + 1);
             if steps % STRIDE == 0 {
-                self.slots.insert((parent, slab.at(at).znode().path_bytes().into()), at);
+                self.slots.insert(key(parent, slab.at(at).znode()), at);
             }
         }
         at
@@ -49,10 +64,10 @@ impl Shortcuts {
         if self.slots.is_empty() {
             return None;
         }
-        let from = (parent, slab.at(slot).znode().path_bytes().into());
+        let from = key(parent, slab.at(slot).znode());
         loop {
             let (key, &at) = self.slots.range(&from..).next().filter(|(key, _)| key.0 == parent)?;
-            let is_there = slab.at(at).node.as_ref().is_some_and(|node| node.has_path(&key.1));
+            let is_there = slab.at(at).node.as_ref().is_some_and(|node| node.has_path(&key.2));
             if is_there && slab.at(at).parent == parent && slab.precedes(at, slot) {
                 return Some(at);
             }
@@ -67,7 +82,7 @@ impl Slab {
     fn precedes(&self, sibling: u32, slot: u32) -> bool {
         sibling != NIL && {
             let (sibling, node) = (self.at(sibling).znode(), self.at(slot).znode());
-            sibling.czxid() == node.czxid() && sibling.path_bytes() > node.path_bytes()
+            sibling.czxid() == node.czxid() && rank(sibling) > rank(node)
         }
     }
 
@@ -80,7 +95,7 @@ impl Slab {
         for first in Vec::from_iter((0..self.end()).filter(begins_list)) {
             siblings.clear();
             siblings.extend(std::iter::successors(Some(first), |at| Some(self.at(*at).next).filter(|it| *it != NIL)));
-            let name = |slot: &u32| Reverse(self.at(*slot).znode().path_bytes());
+            let name = |slot: &u32| Reverse(rank(self.at(*slot).znode()));
             siblings.sort_unstable_by_key(|slot| Reverse(czxids[*slot as usize]));
             for together in siblings.chunk_by_mut(|one, other| czxids[*one as usize] == czxids[*other as usize]) {
                 together.sort_unstable_by_key(name);
@@ -108,8 +123,10 @@ mod tests {
         }
     }
 
-    fn listed(tree: &Tree, parent: &str) -> Vec<(Zxid, String)> {
-        tree.child_nodes(&tree.get(parent).unwrap()).map(|it| (it.znode().czxid(), it.path().into())).collect()
+    fn listed(tree: &Tree, parent: &str) -> Vec<(Zxid, usize, String)> {
+        tree.child_nodes(&tree.get(parent).unwrap())
+            .map(|it| (it.znode().czxid(), it.path().len(), it.path().into()))
+            .collect()
     }
 
     #[test]
