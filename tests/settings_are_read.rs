@@ -53,7 +53,7 @@ fn code_of(table: &str, key: &str) -> String {
     let reading = row.rsplit_once("), \"").expect("a row ends with its description").0;
     let mut code = format!("{reading}\n");
     for path in reading.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c)) {
-        if let Some((module, function)) = path.split_once("::")
+        if let Some((module, function)) = path.trim_start_matches("super::").split_once("::")
             && let Ok(text) = fs::read_to_string(src().join(format!("config/{module}.rs")))
             && let Some((_, rest)) = text.split_once(&format!("fn {function}("))
         {
@@ -67,16 +67,10 @@ fn code_of(table: &str, key: &str) -> String {
 fn unread<'a>(keys: impl IntoIterator<Item = &'a str>) -> Vec<&'a str> {
     let (table, server) = (fs::read_to_string(src().join("config/keys.rs")).unwrap(), server_code(&src()));
     let read: Vec<&str> = fields(&server).filter_map(|(name, is_written)| (!is_written).then_some(name)).collect();
-    // Some have no field, and are read from the effective settings.
-    let constant = |key: &str| server.split_once(&format!(": &str = \"{key}\";"))?.0.rsplit(' ').next();
-    let is_read_by_name = |key: &str| {
-        ["text", "value"].iter().any(|reader| server.contains(&format!("{reader}(\"{key}\")")))
-            || constant(key).is_some_and(|name| server.contains(&format!("named(config, {name})")))
-    };
     let is_unread = |key: &&str| {
         let code = code_of(&table, key);
         let written: Vec<&str> = fields(&code).filter_map(|(name, is_written)| is_written.then_some(name)).collect();
-        written.is_empty() && !is_read_by_name(key) || written.iter().any(|name| !read.contains(name))
+        written.is_empty() || written.iter().any(|name| !read.contains(name))
     };
     keys.into_iter().filter(is_unread).collect()
 }
