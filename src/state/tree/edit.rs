@@ -170,12 +170,11 @@ impl Tree {
         let slot = self.slab.take();
         self.keep(slot);
         self.count_in(slot, &node, pzxid, cversion);
-        let bytes = node.data_len() as i64;
+        let (bytes, czxid) = (node.data_len() as i64, node.czxid());
         *self.slab.at_mut(slot) = Slot::new(node, parent);
         self.slab.set_stat(slot, pzxid, cversion);
         if parent != NIL {
-            let prev = self.shortcuts.predecessor(&self.slab, slot, parent);
-            self.slab.thread(slot, parent, prev);
+            self.shortcuts.insert(&mut self.slab, slot, czxid, parent);
             self.slab.count_below(parent, 1, bytes);
         }
         if slot != ROOT {

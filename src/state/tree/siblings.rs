@@ -35,16 +35,27 @@ pub(super) struct Shortcuts {
 }
 
 impl Shortcuts {
-    /// The sibling behind which the new znode in `slot` belongs; `NIL` if it comes first. Such a sibling is of the same
-    /// transaction, so no [`ReadPoint`](super::ReadPoint) has seen it.
-    #[inline]
-    pub fn predecessor(&mut self, slab: &Slab, slot: u32, parent: u32) -> u32 {
-        let family = slab.family(slab.at(parent));
-        if slab.precedes(family.first_child, slot) { self.search(slab, slot, parent, family.first_child) } else { NIL }
+    /// Puts the new znode in `slot` into its parent's list. Only siblings of the same transaction can precede it, and
+    /// no [`ReadPoint`](super::ReadPoint) has seen those.
+    #[inline(always)]
+    pub fn insert(&mut self, slab: &mut Slab, slot: u32, czxid: Zxid, parent: u32) {
+        let next = slab.thread(slot, parent, NIL);
+        if next != NIL && slab.at(next).znode().czxid() == czxid {
+            self.move_back(slab, slot, parent, next);
+        }
     }
 
     #[inline(never)]
-    fn search(&mut self, slab: &Slab, slot: u32, parent: u32, first: u32) -> u32 {
+    fn move_back(&mut self, slab: &mut Slab, slot: u32, parent: u32, next: u32) {
+        if slab.precedes(next, slot) {
+            let family = slab.family_mut(parent);
+            (family.first_child, family.num_children) = (next, family.num_children - 1);
+            slab.at_mut(next).prev = NIL;
+            slab.thread(slot, parent, self.predecessor(slab, slot, parent, next));
+        }
+    }
+
+    fn predecessor(&mut self, slab: &Slab, slot: u32, parent: u32, first: u32) -> u32 {
         let czxid = slab.at(slot).znode().czxid();
         if std::mem::replace(&mut self.czxid, czxid) != czxid {
             self.slots.clear();
@@ -103,7 +114,9 @@ impl Slab {
             let parent = self.at(first).parent;
             let family = self.family_mut(parent);
             (family.first_child, family.num_children) = (NIL, 0);
-            siblings.iter().rev().for_each(|slot| self.thread(*slot, parent, NIL));
+            for slot in siblings.iter().rev() {
+                self.thread(*slot, parent, NIL);
+            }
         }
     }
 }

@@ -249,9 +249,9 @@ impl Slab {
         Some((was.pzxid, was.cversion))
     }
 
-    /// Puts a znode into its parent's list, behind `prev`; with `NIL`, in front.
-    #[inline]
-    pub fn thread(&mut self, slot: u32, parent: u32, prev: u32) {
+    /// Puts a znode into its parent's list, behind `prev`; with `NIL`, in front. Returns the next sibling.
+    #[inline(always)]
+    pub fn thread(&mut self, slot: u32, parent: u32, prev: u32) -> u32 {
         let family = self.family_mut(parent);
         family.num_children += 1;
         let next = match prev {
@@ -263,6 +263,7 @@ impl Slab {
         }
         let place = self.at_mut(slot);
         (place.parent, place.next, place.prev) = (parent, next, prev);
+        next
     }
 
     /// Adds `znodes` and `bytes` of data, which may be negative, to the totals of `parent` and all its ancestors.
