@@ -41,7 +41,9 @@ fn twenty_servers_run_side_by_side_and_leave_nothing_behind() {
             }
         });
     }
-    for (key, value) in [("tickTime", "soon"), ("dataDir", "/"), ("server.1", "a:1:2")] {
+    for (key, value) in
+        [("tickTime", "soon"), ("dataDir", "/"), ("server.1", "a:1:2"), ("ticktime", "5"), ("ringkeeper.shards", "4")]
+    {
         assert!(TestServer::with_settings(&[(key, value)]).unwrap_err().to_string().contains(key));
     }
     // Libraries keep a few for the process.

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fmt, io};
 
-use ringkeeper_config::{Config, Nowhere, Request, Setting, assemble};
+use ringkeeper_config::{Config, Nowhere, Request, Setting, assemble, keys};
 use ringkeeper_console::control::CallSender;
 use ringkeeper_machines::replica::{Effects, Ending, Replica};
 use ringkeeper_wire::base::{AuthIds, Now, SessionId};
@@ -27,6 +27,10 @@ const DEFAULTS: [(&str, &str); 7] = [
     ("extendedTypesEnabled", "true"),
     ("4lw.commands.whitelist", "*"),
 ];
+
+/// How the keys begin that a server inside a test cannot honour.
+const FIXED: [&str; 6] =
+    ["server.", "admin.", "metricsProvider.", "ringkeeper.shard", "ringkeeper.history", "ringkeeper.stopDelayMs"];
 
 /// A real server on a free port of 127.0.0.1, with its data in a temporary directory.
 ///
@@ -56,8 +60,8 @@ impl TestServer {
 
     /// As [`TestServer::start`], with keys and values of `zoo.cfg`, such as `("jute.maxbuffer", "4000000")`.
     ///
-    /// The server chooses its port and directory, and has no HTTP port. Settings for an ensemble, TLS or the audit log are
-    /// refused.
+    /// The server chooses its port and directory, and has one shard, no history and no HTTP port. Unknown keys are
+    /// refused, as are settings for an ensemble, TLS or the audit log.
     pub fn with_settings(settings: &[(&str, &str)]) -> io::Result<TestServer> {
         let directory = TempDir::with_prefix("ringkeeper-")?;
         let port = Socket::new(Domain::IPV4, Type::STREAM, None)?;
@@ -68,9 +72,8 @@ impl TestServer {
         let own =
             [("clientPort", &*number), ("clientPortAddress", "127.0.0.1"), ("dataDir", &data), ("dataLogDir", &data)];
         let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
-        if let Some((key, _)) =
-            settings.iter().find(|(key, _)| own.iter().any(|it| it.0 == *key) || key.starts_with("server."))
-        {
+        let is_fixed = |name: &str| own.iter().any(|it| it.0 == name) || FIXED.iter().any(|it| name.starts_with(it));
+        if let Some((key, _)) = settings.iter().find(|(key, _)| keys::in_file(key).is_none() || is_fixed(key)) {
             return Err(invalid(format!("a TestServer does not take the setting {key}")));
         }
         let setting = |(key, value): &(&str, &str)| {
