@@ -21,7 +21,7 @@ pub struct HealthArgs {
     #[arg(long, default_value = "0s", value_parser = ringkeeper_client::time_flags::seconds::<u64>, value_name = "TIME")]
     pub wait: u64,
 
-    /// Print the result as JSON, also a negative one.
+    /// Print JSON: ok, and either state or error and code.
     #[arg(long)]
     pub json: bool,
 }
@@ -31,7 +31,7 @@ pub fn run(args: &HealthArgs) -> Result<(), String> {
     let answer = wait(args);
     match &answer {
         Ok(state) if args.json => println!("{}", json!({ "ok": true, "state": state })),
-        Err(why) if args.json => println!("{}", json!({ "ok": false, "error": why })),
+        Err(why) if args.json => println!("{}", ringkeeper_tools::failure_json(why)),
         Ok(state) => println!("{state}"),
         Err(_) => {}
     }

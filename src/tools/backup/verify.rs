@@ -18,7 +18,8 @@ pub struct VerifyArgs {
     /// A file from `backup save`, a directory from `backup save --follow`, or - for standard input
     backup: PathBuf,
 
-    /// Print the result as JSON, also a negative one; the report goes to standard error
+    /// Print JSON: ok, and either zxid, znodes, identity and a directory's gaps, or error and code;
+    /// the report goes to standard error
     #[arg(long)]
     json: bool,
 }
@@ -27,7 +28,7 @@ pub fn run(VerifyArgs { backup, json }: &VerifyArgs) -> Result<ExitCode, String>
     let say: fn(&str) = if *json { note } else { say };
     let found = if !is_standard(backup) && backup.is_dir() { check_directory(backup, say) } else { file(backup, say) };
     if *json {
-        super::say(&found.clone().unwrap_or_else(|why| json!({ "ok": false, "error": why })).to_string());
+        super::say(&found.clone().unwrap_or_else(|why| crate::failure_json(&why)).to_string());
     }
     found.map(|_| ExitCode::SUCCESS)
 }

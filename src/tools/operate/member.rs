@@ -83,7 +83,7 @@ pub struct OkToStopArgs {
     #[arg(value_name = "ID")]
     ids: Vec<i64>,
 
-    /// Print the answer as JSON, also a negative one.
+    /// Print JSON: ok, and either the ids in stopping and in_step, or error and code.
     #[arg(long)]
     json: bool,
 
@@ -347,7 +347,7 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
         Ok([ids, left]) if args.json => {
             println!("{}", serde_json::json!({ "ok": true, "stopping": ids, "in_step": left }))
         }
-        Err(why) if args.json => println!("{}", serde_json::json!({ "ok": false, "error": why })),
+        Err(why) if args.json => println!("{}", crate::failure_json(why)),
         Ok([ids, left]) => println!("ok to stop server {}: {} are in step and a quorum", listed(ids), listed(left)),
         Err(_) => {}
     }
