@@ -140,7 +140,7 @@ mod tests {
     fn every_family_is_printed_once_and_cores_are_added_up() {
         let text = monitor(&report());
         let mut keys: Vec<&str> = text.lines().map(|line| line.split('\t').next().unwrap()).collect();
-        // Version, state, 24 gauges, the families of parity 9.2, our limits with the two gauges beside them, our
+        // Version, state, 24 gauges, Apache 3.9's families, our limits with the two gauges beside them, our
         // further counters, and one summary of one namespace.
         let count = 2 + 24 + 77 + 42 * 5 + 23 * 9 + (2 + Limit::COUNT) + Extra::ALL.len() + 5;
         assert_eq!(keys.len(), count);

@@ -166,7 +166,11 @@ pub fn adopt(dirs: &DataDirs, before: Option<Label>, booted: &mut Booted) -> Res
     }
     if let Err(error) = written.and_then(|()| dirs.write_label(&label)) {
         let error = error_with_advice(&error);
-        tracing::warn!(code = "RK2106", error, "cannot write has-journal or identity: damage may not be noticed");
+        tracing::warn!(
+            code = "RK2106",
+            error,
+            "cannot write the file has-journal or identity: disk damage may go undetected"
+        );
     }
     if let Some(identity) = label.agreed() {
         tracing::info!(%identity, "the data has an identity");

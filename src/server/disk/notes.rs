@@ -300,7 +300,11 @@ impl NoteThread {
         let has_warned = std::mem::replace(&mut self.has_warned, done.is_err());
         if let (Err(error), false) = (done, has_warned) {
             let error = error_with_advice(&error);
-            tracing::warn!(code = "RK2106", error, "cannot write has-journal or identity: damage may not be noticed");
+            tracing::warn!(
+                code = "RK2106",
+                error,
+                "cannot write the file has-journal or identity: disk damage may go undetected"
+            );
         }
     }
 }

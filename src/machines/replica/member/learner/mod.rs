@@ -295,7 +295,7 @@ impl Member {
                     tracing::error!(
                         code = "RK3203",
                         %what,
-                        "the journal has no state of an adopted epoch; requesting a snapshot"
+                        "cannot restore the state before an unfinished synchronization; requesting a snapshot"
                     );
                     cx.core.storage.lineage = LineageState::Same;
                     self.may_vote = false;
