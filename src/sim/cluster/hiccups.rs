@@ -119,6 +119,14 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
+    /// Promise 5 of `zab/sessions.md` assumes that a leader has once had all members, or has led for so long.
+    pub(super) fn outwait_absent_members(&mut self) -> Result<(), Failure> {
+        if self.liveness.away.is_empty() {
+            return Ok(());
+        }
+        self.run_until(self.now + 2 * u64::from(self.plan.sync_limit + 1) * self.plan.tick_ms as u64 * 1000)
+    }
+
     /// As [`Cluster::must_expire_in_time`], with the bound of `deploy/manual/faults.md`, while any learner or each
     /// leader flaps.
     pub(super) fn must_expire_beside_flapping(&mut self) -> Result<(), Failure> {

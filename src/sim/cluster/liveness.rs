@@ -469,10 +469,14 @@ impl<M: Machine> Cluster<M> {
 
     /// All clients leave, and nothing of them may stay (invariants 16, 19).
     fn must_expire_all(&mut self) -> Result<(), Failure> {
+        let flaps = self.plan.repeats && self.ledger.has_leaders;
+        if flaps {
+            self.outwait_absent_members()?;
+        }
         for client in 0..self.clients.len() {
             self.leave(client);
         }
-        if self.plan.repeats && self.ledger.has_leaders {
+        if flaps {
             self.must_expire_beside_flapping()?;
         }
         let longest = 20 * self.plan.tick_ms as u64 * 1000;

@@ -101,6 +101,26 @@ fn a_holder_dies_and_no_leader_lasts() {
     }
 }
 
+/// The absent member may run Apache, and serve without a lease. Until one leader has outwaited it, no record begins.
+#[test]
+fn a_holder_dies_while_a_member_is_absent_since_the_start() {
+    scenario(&calm(), "a record begins with a touch of every session", Invariant(63), |s| {
+        s.liveness.away.push(0);
+        (0..3).for_each(|member| s.stop(member));
+        (1..3).try_for_each(|member| s.boot(member))?;
+        s.until("two members serve", |s| s.serves(1) && s.serves(2))?;
+        s.connect_for(1, 30_000)?;
+        s.abandon_connection();
+        let must_expire = |s: &mut Script| {
+            s.must_expire_across_elections(66_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+        };
+        let began = s.now;
+        assert!(must_expire(s).is_err() && s.now > began + 66_000_000, "each election restarts the timeout");
+        s.outwait_absent_members()?;
+        must_expire(s)
+    });
+}
+
 #[test]
 fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
     scenario(&calm(), "a closed connection claims no timeout", Invariant(63), |s| {
