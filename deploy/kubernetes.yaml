@@ -173,7 +173,7 @@ spec:
               value: zookeeper-0.zookeeper-headless.default.svc.cluster.local:2888:3888::1 zookeeper-1.zookeeper-headless.default.svc.cluster.local:2888:3888::2
                 zookeeper-2.zookeeper-headless.default.svc.cluster.local:2888:3888::3
             - name: JVMFLAGS
-              value: -Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=8080 -Dringkeeper.stopDelayMs=5000
+              value: -Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=8080 -Dringkeeper.stopDelayMs=15000
             - name: RINGKEEPER_FIRST_ID
               value: "1"
             - name: ZOO_4LW_COMMANDS_WHITELIST

@@ -117,9 +117,9 @@ customLivenessProbe: {}
 customReadinessProbe: {}
 customStartupProbe: {}
 lifecycleHooks: {}
-# A stopping pod serves for so long, until the Service has forgotten it. At most half of the grace period.
-# When empty 5, or 15 in rendered manifests with scaling.
-stopDelaySeconds: ""
+# A stopping pod serves for so long: until the Service has forgotten it, and for half of the time that DNS is cached.
+# At most half of the grace period.
+stopDelaySeconds: 15
 terminationGracePeriodSeconds: 30
 # When empty, 100m of CPU and 128Mi are requested, without limits.
 resources: {}

@@ -12,7 +12,11 @@ public class LockHolders {
         for (int number = 0; number < Integer.parseInt(args[1]); number++) {
             CuratorFramework client = CuratorFrameworkFactory.builder().connectString(args[0]).ensembleTracker(false)
                     .sessionTimeoutMs(10_000).connectionTimeoutMs(10_000).retryPolicy(new RetryForever(100)).build();
-            client.getConnectionStateListenable().addListener((it, state) -> lost.addAndGet(state == ConnectionState.LOST ? 1 : 0));
+            client.getConnectionStateListenable().addListener((it, state) -> {
+                if (state == ConnectionState.LOST) {
+                    System.out.println("loss " + lost.incrementAndGet() + " at " + java.time.Instant.now());
+                }
+            });
             client.start();
             new InterProcessMutex(client, "/locks/curator-" + number).acquire();
         }

@@ -5,8 +5,10 @@ import os
 import socket
 import ssl
 import subprocess
+import time
 from contextlib import ExitStack
 from functools import cache, partial
+from itertools import pairwise
 
 import manual
 import release
@@ -185,19 +187,23 @@ def none_is_lost_in_ten_rollouts_and_ten_evictions():
     upgrade("")
     command = [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), HERE / "LockHolders.java", f"{HOSTS}:2181", "25"]
     with ExitStack() as stack:
-        clients, states = [stack.enter_context(connected(HOSTS, 10)) for _ in range(25)], []
+        clients, states = [stack.enter_context(connected(HOSTS, 10)) for _ in range(25)], [[] for _ in range(25)]
         java = stack.enter_context(subprocess.Popen(command, text=True, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
         for number, client in enumerate(clients):
             client.Lock(f"/locks/kazoo-{number}").acquire()
-            client.add_listener(states.append)
+            client.add_listener(lambda state, seen=states[number]: seen.append((time.time(), state)))
         expect("holding\n" in java.stdout, "Curator has no locks")
         before = in_pod("ringkeeper shell find /locks")
         for number in range(10):
             shell(f"kubectl rollout restart statefulset/zk-zookeeper; {ROLLED}")
             shell(f"kubectl drain node --pod-selector=apps.kubernetes.io/pod-index={number % 3}; kubectl uncordon node; {ROLLED}")
         after = in_pod("ringkeeper shell find /locks")
-        expect(sorted(before.split()) == sorted(after.split()) and "LOST" not in states and "lost 0\n" in java.communicate()[0], "a lock was lost")
-        return f"kazoo reconnected {states.count('CONNECTED')} times"
+        changed, curator = set(before.split()) ^ set(after.split()), java.communicate()[0]
+        absences = [(end - at, at) for seen in states for (at, state), (end, _) in pairwise(seen) if state == "SUSPENDED"]
+        (longest, at), lost = max(absences), sum(state == "LOST" for seen in states for _, state in seen)
+        summary = f"kazoo was away {len(absences)} times, at most {longest:.1f} s ({time.ctime(at)}), and lost {lost}; Curator {curator.strip()}"
+        expect(not changed and not lost and "lost 0\n" in curator, f"a lock was lost: {summary}; changed znodes: {changed}")
+        return summary
 
 
 STORIES = {

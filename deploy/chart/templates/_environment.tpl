@@ -3,8 +3,8 @@
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
-{{- /* `kubectl apply` starts the Job that removes members while their pods already stop. */ -}}
-{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default (ternary 15 5 (and $d.reconfig (not $d.asksCluster))) -}}
+{{- /* Two stops must outlast a DNS cache of 30 s, or the two newest pods cannot find each other when the third stops. */ -}}
+{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default 15 -}}
 {{- $delay = min (mul $delay 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
 {{- $delay = ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $delay) $d.isOldImage -}}
 {{- $plain := dict
