@@ -150,7 +150,7 @@ spec:
       securityContext:
         fsGroup: 1001
         fsGroupChangePolicy: OnRootMismatch
-      terminationGracePeriodSeconds: 30
+      terminationGracePeriodSeconds: 70
       containers:
         - name: zookeeper
           image: ringkeeper:0.4.0

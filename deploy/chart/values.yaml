@@ -117,10 +117,10 @@ customLivenessProbe: {}
 customReadinessProbe: {}
 customStartupProbe: {}
 lifecycleHooks: {}
-# A stopping pod serves for so long: until the Service has forgotten it, and for half of the time that DNS is cached.
-# At most half of the grace period.
-stopDelaySeconds: 15
-terminationGracePeriodSeconds: 30
+# A stopping pod serves for so long, until the Service and DNS caches are up to date. At most half of the grace period.
+# When empty 15, or 32 with TLS or logins between members.
+stopDelaySeconds: ""
+terminationGracePeriodSeconds: 70
 # When empty, 100m of CPU and 128Mi are requested, without limits.
 resources: {}
 podSecurityContext: {enabled: true, fsGroup: 1001, fsGroupChangePolicy: OnRootMismatch}

@@ -4,7 +4,8 @@
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
 {{- /* Two stops must outlast a DNS cache of 30 s, or the two newest pods cannot find each other when the third stops. */ -}}
-{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default 15 -}}
+{{- /* One stop must with TLS or SASL: those admit a new pod without learning its address, so it cannot lead yet. */ -}}
+{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default (ternary 32 15 (not (empty (or $v.tls.quorum.enabled $v.auth.quorum.enabled)))) -}}
 {{- $delay = min (mul $delay 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
 {{- $delay = ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $delay) $d.isOldImage -}}
 {{- $plain := dict
