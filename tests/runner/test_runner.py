@@ -123,7 +123,7 @@ class Runs(InFolder):
         self.assertEqual(steps.choose(steps.STEPS, [DEFAULT, SYSTEM, NIGHTLY]), steps.STEPS)
 
     def test_the_nightly_size_only_repeats_the_gate(self):
-        gate = {"cluster", "simulation", "elections", "fuzz", "models", *(step.name for step in GATE)}
+        gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", "kubernetes", "storm", "first-command"])
 
