@@ -153,7 +153,7 @@ def kill(options):
 def longest_wait(cluster):
     """Of any writer on a survivor, when the leader is killed. The time that its process takes to end counts too."""
     leader = cluster.leader()
-    with writing(cluster.others(leader)) as writers:
+    with writing(cluster.followers()) as writers:
         for writer in writers:
             writer.times = [time.monotonic()]
         leader.kill()
