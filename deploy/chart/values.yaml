@@ -117,8 +117,8 @@ customLivenessProbe: {}
 customReadinessProbe: {}
 customStartupProbe: {}
 lifecycleHooks: {}
-# A stopping pod serves for so long, until the Service and DNS caches are up to date. At most half of the grace period.
-# When empty 15, or 32 with TLS or logins between members.
+# A stopping pod serves for so long after its preStop hook, until the Service has forgotten it. At most half of the grace period.
+# When empty 5, or up to 32 where no hook waits for DNS: see `ringkeeper help kubernetes`.
 stopDelaySeconds: ""
 terminationGracePeriodSeconds: 70
 # When empty, 100m of CPU and 128Mi are requested, without limits.

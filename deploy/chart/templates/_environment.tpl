@@ -3,11 +3,7 @@
 {{- $v := .Values }}{{ $d := $v.derived }}{{ $ports := $v.containerPorts -}}
 {{- /* The probes need the AdminServer, and flags count beside your own zoo.cfg, too. */ -}}
 {{- $session := ternary " -Dringkeeper.sessionSecretFile=/session/secret" "" (ne $d.sessionSecret "") -}}
-{{- /* Two stops must outlast a DNS cache of 30 s, or the two newest pods cannot find each other when the third stops. */ -}}
-{{- /* One stop must with TLS or SASL: those admit a new pod without learning its address, so it cannot lead yet. */ -}}
-{{- $delay := include "ringkeeper.text" $v.stopDelaySeconds | default (ternary 32 15 (not (empty (or $v.tls.quorum.enabled $v.auth.quorum.enabled)))) -}}
-{{- $delay = min (mul $delay 1000) (mul $v.terminationGracePeriodSeconds 500) -}}
-{{- $delay = ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $delay) $d.isOldImage -}}
+{{- $delay := ternary "" (printf " -Dringkeeper.stopDelayMs=%d" $d.stopDelayMs) $d.isOldImage -}}
 {{- $plain := dict
   "JVMFLAGS" (printf "-Dzookeeper.admin.enableServer=true -Dzookeeper.admin.serverPort=%v%s%s %s" $ports.adminServer $session $delay ($v.jvmFlags | default "") | trim)
   "RINGKEEPER_FIRST_ID" $v.minServerId

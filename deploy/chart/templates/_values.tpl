@@ -10,6 +10,7 @@ and puts what follows from them into .Values.derived.
   {{- include "ringkeeper.ignore" .Values -}}
   {{- include "ringkeeper.names" . -}}
   {{- include "ringkeeper.membership" . -}}
+  {{- include "ringkeeper.stop" .Values -}}
   {{- include "ringkeeper.stores" . -}}
   {{- include "ringkeeper.sessionSecret" . -}}
   {{- include "ringkeeper.refuse" .Values -}}
@@ -118,6 +119,26 @@ and puts what follows from them into .Values.derived.
   "isLoneMember" (and (eq $count 1) (not $ownList) (or (gt $from 1) (eq (toString $live.ZOO_STANDALONE_ENABLED) "no"))) -}}
   {{- $_ := set $d $key $value -}}
 {{- end -}}
+{{- end -}}
+
+{{/*
+How long a stopping pod serves. While DNS shows old addresses, two stops must outlast its cache of 30 s, or the two newest pods
+cannot find each other when the third stops. With TLS or SASL one stop must: those admit a new pod without learning its address.
+`status` asks each member by name, so a hook with it ends that wait early. The hook needs the login and the port that scaling has.
+*/}}
+{{- define "ringkeeper.stop" -}}
+{{- $d := .derived }}{{ $hooks := .lifecycleHooks | default dict -}}
+{{- $forDns := ternary 32 15 (not (empty (or .tls.quorum.enabled .auth.quorum.enabled))) -}}
+{{- $hasHook := and $d.reconfig (not $d.isOldImage) (kindIs "map" $hooks) (not $hooks.preStop) -}}
+{{- /* `kubectl apply` starts the Job that removes members while their pods already stop. */ -}}
+{{- $delay := include "ringkeeper.text" .stopDelaySeconds | default (ternary (ternary 5 15 $d.asksCluster) $forDns $hasHook) -}}
+{{- $_ := set $d "stopDelayMs" (min (mul $delay 1000) (mul .terminationGracePeriodSeconds 500)) -}}
+{{- $wait := sub (min $forDns (div .terminationGracePeriodSeconds 2)) $delay -}}
+{{- if and $hasHook (gt $wait 0) -}}
+  {{- $command := list "ringkeeper" "status" "--connect-timeout=1s" (printf "--wait=%ds" $wait) -}}
+  {{- $hooks = set (deepCopy $hooks) "preStop" (dict "exec" (dict "command" $command)) -}}
+{{- end -}}
+{{- $_ = set $d "lifecycle" $hooks -}}
 {{- end -}}
 
 {{/* For clients and for members, if they speak TLS: the secret, its files, and the secret with their passwords. */}}

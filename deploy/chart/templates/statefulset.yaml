@@ -47,7 +47,7 @@ spec:
           {{- with $v.extraEnvVarsCM }}{{ $sources = append $sources (dict "configMapRef" (dict "name" .)) }}{{ end }}
           {{- with $v.extraEnvVarsSecret }}{{ $sources = append $sources (dict "secretRef" (dict "name" .)) }}{{ end }}
           {{- $resources := $v.resources | default (dict "requests" (dict "cpu" "100m" "memory" "128Mi")) }}
-          {{- $given := dict "envFrom" $sources "lifecycle" $v.lifecycleHooks "resources" $resources }}
+          {{- $given := dict "envFrom" $sources "lifecycle" $d.lifecycle "resources" $resources }}
           {{- range $name, $path := dict "startupProbe" "/livez" "livenessProbe" "/livez" "readinessProbe" "/readyz" }}
             {{- $probe := set (omit (get $v $name) "enabled" "probeCommandTimeout") "httpGet" (dict "path" $path "port" "http-admin") }}
             {{- $_ := set $given $name (get $v (print "custom" (title $name)) | default (and (get $v $name).enabled $probe)) }}
