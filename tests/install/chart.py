@@ -104,12 +104,24 @@ def stops_outlast_the_dns_cache():
     with cluster_with() as flags:
         for values, wanted in {"replicaCount=3": (10, 5), tls: (27, 5), "stopDelaySeconds=0": (15, 0), "stopDelaySeconds=20": (0, 20),
                                "scaling.enabled=false": (0, 15), "lifecycleHooks.preStop.sleep.seconds=1": (0, 15),
+                               f"{tls},terminationGracePeriodSeconds=30,stopDelaySeconds=null": (27, 5), "terminationGracePeriodSeconds=null": (10, 5),
                                "lifecycleHooks.postStart.sleep.seconds=1": (10, 5), f"{tls},terminationGracePeriodSeconds=30": (10, 5)}.items():
             same(((values, seconds(*flags, f"--set={values}")), (values, wanted)))
 
 
+def no_job_needs_a_login_that_is_refused():
+    enforced = "jvmFlags=-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes="
+    variable = "extraEnvVars[0].name=ZOO_CFG_sessionRequireClientSASLAuth,extraEnvVars[0].value="
+    for values, scales in {"settings.sessionRequireClientSASLAuth=true": False, "settings.sessionRequireClientSASLAuth=false": True,
+                           f"{variable}true": False, f"{variable}false": True, f"{enforced}x509": False, rf"{enforced}sasl\,digest": True}.items():
+        objects = rendered(f"--set-string={values}")
+        expect(any(name.startswith("Job-members") for name in objects) == scales, f"{values}: {list(objects)}")
+        expect("RINGKEEPER_SUPER_PASSWORD" in member(objects)[1], f"{values}: the admin port has no super user")
+
+
 def what_cannot_work_is_refused():
     for values, words in {"podManagementPolicy=OrderedReady": "must be Parallel", "persistence.existingClaim=one": "cannot share",
+                          "stopDelaySeconds=20s": "whole number", "stopDelaySeconds=-1": "whole number",
                           "tls.quorum.enabled=true": "needs existingSecret", "service.disableBaseClientPort=true": "no port",
                           "service.tls.client_enable=true": "TLS would be off", "allowAnonymousLogin=false": "needs auth",
                           "scaling.enabled=false,scaling.from=5": "one at a time", "scaling.enabled=false,scaling.from=1": "cannot grow"}.items():
@@ -170,4 +182,5 @@ def checks():
         yield f"valid with {file.name}", partial(valid, file)
     yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, only_a_new_ensemble_gets_a_session_secret,
                      scaling_restarts_no_pod, stops_outlast_the_dns_cache, what_cannot_work_is_refused, rendering_twice_gives_the_same,
-                     what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works)
+                     what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
+                     no_job_needs_a_login_that_is_refused)

@@ -46,6 +46,9 @@ and puts what follows from them into .Values.derived.
 {{- define "ringkeeper.newValues" -}}
 {{- $_ := merge . (dict "diagnosticMode" (dict) "backup" (dict "keep" 14 "size" "8Gi")) -}}
 {{- range list .tls.quorum .auth.quorum }}{{ $_ = merge . (dict "mode" "require") }}{{ end -}}
+{{- /* Its grace period is too short to wait for DNS. */ -}}
+{{- $grace := include "ringkeeper.text" .terminationGracePeriodSeconds -}}
+{{- if or (not $grace) (and (eq $grace "30") (not (hasKey . "stopDelaySeconds"))) }}{{ $_ = set . "terminationGracePeriodSeconds" 70 }}{{ end -}}
 {{- end -}}
 
 {{- define "ringkeeper.ignore" -}}
@@ -96,7 +99,8 @@ and puts what follows from them into .Values.derived.
 {{- $count := int $v.replicaCount | default $from -}}
 {{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap -}}
 {{- $replacesApache := and $set (not $known) -}}
-{{- $reconfig := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
+{{- $mayScale := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
+{{- $reconfig := and $mayScale (not (include "ringkeeper.refusesDigest" $v)) -}}
 {{- if and $from (ne $from $count) (not $ownList) -}}
   {{- if $v.diagnosticMode.enabled -}}
     {{- fail (printf "In diagnosticMode the members cannot change: keep replicaCount=%d." $from) -}}
@@ -111,14 +115,27 @@ and puts what follows from them into .Values.derived.
   {{- end -}}
 {{- end -}}
 {{- $live := include "ringkeeper.variables" (dig "spec" "template" "spec" "containers" (list dict) $set | first).env | fromJson -}}
+{{- $admitsUnlisted := or $v.extraEnvVarsCM $v.extraEnvVarsSecret (toJson $live | regexMatch `peerAddresses|"ZOO_(TLS_QUORUM_ENABLE|ENABLE_QUORUM_AUTH)":"yes"`) -}}
+{{- if and $running (gt $count $from) (not (or $reconfig $ownList $admitsUnlisted)) -}}
+  {{- fail (printf "Without scaling, the members would refuse a new pod: keep replicaCount=%d, and first name the pods' network in the setting ringkeeper.peerAddresses." $from) -}}
+{{- end -}}
 {{- $ownConfig := or $v.configuration $v.existingConfigmap -}}
 {{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig "set" $set "known" $known "live" $live
   "asksCluster" (not (empty (or $set (lookup "v1" "Secret" $d.namespace ""))))
   "serves" (and (int $v.replicaCount) (not $v.diagnosticMode.enabled))
-  "hasSuper" (or $reconfig (and $v.backup.schedule (not $ownConfig)))
+  "hasSuper" (or $mayScale (and $v.backup.schedule (not $ownConfig)))
   "isLoneMember" (and (eq $count 1) (not $ownList) (or (gt $from 1) (eq (toString $live.ZOO_STANDALONE_ENABLED) "no"))) -}}
   {{- $_ := set $d $key $value -}}
 {{- end -}}
+{{- end -}}
+
+{{/* Not empty if clients must log in otherwise than by digest, as the Jobs do. */}}
+{{- define "ringkeeper.refusesDigest" -}}
+{{- $given := list .settings .jvmFlags .extraEnvVars | toYaml | lower }}{{ $is := `\W+(value\W+)?` -}}
+{{- $needsSasl := regexMatch (print "sessionrequireclientsaslauth" $is "true") $given -}}
+{{- $needsLogin := regexMatch (print "enforce.auth.enabled" $is "true") $given -}}
+{{- $takesDigest := regexMatch (print "enforce.auth.schemes" $is `(\w+ *, *)*(digest|ip)\b`) $given -}}
+{{- if or $needsSasl (and $needsLogin (not $takesDigest)) }}true{{ end -}}
 {{- end -}}
 
 {{/*
@@ -127,6 +144,9 @@ cannot find each other when the third stops. With TLS or SASL one stop must: tho
 `status` asks each member by name, so a hook with it ends that wait early. The hook needs the login and the port that scaling has.
 */}}
 {{- define "ringkeeper.stop" -}}
+{{- range list "stopDelaySeconds" "terminationGracePeriodSeconds" -}}
+  {{- if not (regexMatch `^\d*$` (include "ringkeeper.text" (get $ .))) }}{{ fail (printf "%s must be a whole number, without a unit." .) }}{{ end -}}
+{{- end -}}
 {{- $d := .derived }}{{ $hooks := .lifecycleHooks | default dict -}}
 {{- $forDns := ternary 32 15 (not (empty (or .tls.quorum.enabled .auth.quorum.enabled))) -}}
 {{- $hasHook := and $d.reconfig (not $d.isOldImage) (kindIs "map" $hooks) (not $hooks.preStop) -}}
