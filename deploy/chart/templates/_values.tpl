@@ -129,7 +129,7 @@ and puts what follows from them into .Values.derived.
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if clients must log in otherwise than by digest, as the Jobs do. */}}
+{{/* Not empty if the servers would refuse the Jobs, which log in by digest. */}}
 {{- define "ringkeeper.refusesDigest" -}}
 {{- $given := list .settings .jvmFlags .extraEnvVars | toYaml | lower }}{{ $is := `\W+(value\W+)?` -}}
 {{- $needsSasl := regexMatch (print "sessionrequireclientsaslauth" $is "true") $given -}}
