@@ -513,8 +513,8 @@ def main():
 
 def close(shared):
     """The members are the same at the end of what they went through, and go."""
-    shared[1].check_same()
-    shared[1].close()
+    with contextlib.ExitStack() as stack:
+        stack.push(shared[1]).check_same()
 
 
 if __name__ == "__main__":
