@@ -10,6 +10,7 @@
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
 #   upstream/    Apache's own tests of reconfiguration: Java's as source, the C client's as a program
+#   commit-waker.jar   the agent that Apache 3.8.0 runs with: see CommitWaker.java
 #
 # Usage: tests/lib/apache.sh [debian] [venv] [deny] [sasl] [kerberos] [pykerberos] [jars39] [browser] [kazoo] [cclient] [csecure] [monitoring]
 #        (no argument: all of these); the other functions below only by name. Exit code 3: it would take root, or Debian 12.
@@ -126,6 +127,20 @@ lint_javascript() {
 
 debian() {
     apt_install zookeeper libzookeeper-java openjdk-17-jdk-headless libjline2-java openssl
+    commit_waker
+}
+
+commit_waker() {
+    local source build=$CACHE/commit-waker
+    source=$(dirname "$0")/CommitWaker.java
+    [ -e "$build.jar" ] && cmp -s "$source" "$build/CommitWaker.java" && return 0
+    say "the agent for Apache 3.8.0"
+    rm -rf "$build" && mkdir "$build"
+    javac -proc:none -Xlint:-classfile -cp /usr/share/java/zookeeper.jar -d "$build" "$source"
+    echo "Premain-Class: CommitWaker" >"$build/manifest"
+    jar cfm "$build/new.jar" "$build/manifest" -C "$build" CommitWaker.class
+    mv "$build/new.jar" "$build.jar"
+    cp "$source" "$build"
 }
 
 venv() {

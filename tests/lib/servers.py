@@ -87,7 +87,8 @@ def command(target, cfg, jvm, jars=()):
     """The command line that serves `cfg`; `jvm` are -D definitions, given to ringkeeper through JVMFLAGS."""
     if target == "ringkeeper":
         return [ringkeeper_binary(), "serve", str(cfg)]
-    return ["java", "-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", *REFERENCE_LOG, *jvm,
+    agent = [f"-javaagent:{CACHE}/commit-waker.jar"] if target == "apache38" else []
+    return ["java", *agent, "-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", *REFERENCE_LOG, *jvm,
             "-cp", ":".join([classpath(target), *jars]), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)]
 
 

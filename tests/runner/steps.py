@@ -103,6 +103,7 @@ STEPS = [
       for name in ["past", "who", "extensions", "unnoticed", "linearizable"]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
     replace(pytest("beliefs", DEFAULT, "tests/ensemble/test_beliefs.py", ""), needs_server=False),
+    replace(pytest("waker", DEFAULT, "tests/ensemble/test_waker.py", "debian"), needs_server=False),
     Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]],
          must_count=False),
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell"]),
