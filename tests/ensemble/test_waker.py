@@ -11,6 +11,7 @@ from bounds import generous
 
 
 def test_a_commit_is_applied_without_another_request():
+    servers.install("debian")
     *java, _main_class, _cfg = servers.command("apache38", "zoo.cfg", [])
     done = subprocess.run([*java, Path(__file__).with_name("MissedWakeUp.java"), str(int(generous(5)))],
                           capture_output=True, text=True, timeout=generous(60))

@@ -28,6 +28,8 @@ class Host(Server):
 
     def launch(self, target="ringkeeper", **options):
         self.kind = target
+        if target == "apache38":
+            servers.install("debian")
         return super().launch(**options)
 
     def names(self, *new):

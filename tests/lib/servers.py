@@ -25,7 +25,7 @@ from pathlib import Path
 
 LIB = Path(__file__).resolve().parent
 REPOSITORY = LIB.parent.parent
-CACHE = Path(os.environ.get("RINGKEEPER_CACHE", Path.home() / ".cache" / "ringkeeper"))
+CACHE = Path(os.environ.get("RINGKEEPER_CACHE") or Path.home() / ".cache" / "ringkeeper").absolute()
 TARGETS = ("apache39", "apache38", "ringkeeper")
 DEBIAN_JARS = ("zookeeper", "zookeeper-jute", "slf4j-simple", "jline2", "commons-cli", "netty-codec")
 # What a reference server tells in its log, for the reports of failed runs; its clients stay quiet (java/).
