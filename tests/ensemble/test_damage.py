@@ -151,7 +151,8 @@ def numbered(prefix: str, count: int) -> list[str]:
 
 def is_noted(host: Host) -> bool:
     reached = f"reached={host.status()[1]:016x}"
-    return all(reached in note.read_text() for note in host.disk.glob("*/ringkeeper/has-journal"))
+    notes = [host.disk / folder / "ringkeeper/has-journal" for folder in ("data", "log")]
+    return all(note.exists() and reached in note.read_text() for note in notes)
 
 
 def test_a_standalone_server_has_all_or_refuses() -> None:
