@@ -117,6 +117,24 @@ def no_job_needs_a_login_that_is_refused():
         objects = rendered(f"--set-string={values}")
         expect(any(name.startswith("Job-members") for name in objects) == scales, f"{values}: {list(objects)}")
         expect("RINGKEEPER_SUPER_PASSWORD" in member(objects)[1], f"{values}: the admin port has no super user")
+        expect(member(objects)[1].get("ZOO_RECONFIG_ENABLED") == "yes", f"{values}: the operator cannot reconfigure")
+
+
+def jobs_log_in_as_the_client_where_sasl_is_required():
+    def jobs(values):
+        """The hook and the user of each Job that changes members."""
+        objects = rendered(f"--set=replicaCount=3,settings.sessionRequireClientSASLAuth=true,{values}")
+        found = {}
+        for name, job in objects.items():
+            if kind := re.match("Job-(grow|shrink|members)", name):
+                variables = {it["name"]: it.get("value") for it in job["spec"]["template"]["spec"]["containers"][0]["env"]}
+                hook = job["metadata"].get("annotations", {}).get("helm.sh/hook")
+                found[kind[1]] = hook, variables.get("RINGKEEPER_LOGIN"), variables.get("RINGKEEPER_USER")
+        return found
+
+    app, grow = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app", {"grow": (None, "sasl", "app")}
+    same((jobs(app), grow), (jobs(f"{app},scaling.from=5"), grow | {"shrink": ("pre-upgrade", "sasl", "app")}),
+         (jobs(""), {}), (jobs("scaling.from=5"), {"shrink": ("pre-upgrade", None, None)}))
 
 
 def what_cannot_work_is_refused():
@@ -183,4 +201,4 @@ def checks():
     yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, only_a_new_ensemble_gets_a_session_secret,
                      scaling_restarts_no_pod, stops_outlast_the_dns_cache, what_cannot_work_is_refused, rendering_twice_gives_the_same,
                      what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
-                     no_job_needs_a_login_that_is_refused)
+                     no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required)

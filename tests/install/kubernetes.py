@@ -18,6 +18,7 @@ from common import HERE, REPOSITORY, VERSION, expect, named, run, scratch, serve
 
 DOMAIN = "zk-zookeeper-headless.default.svc.cluster.local"
 HOSTS = "zk-zookeeper.default.svc.cluster.local"
+CHANGE = "helm upgrade zk deploy/chart --reuse-values --wait --wait-for-jobs --timeout 9m"
 ROLLED = "kubectl rollout status statefulset/zk-zookeeper --timeout=5m"
 
 
@@ -141,15 +142,28 @@ def install_the_last_release(values):
     upgrade(values, "old/deploy/chart")
 
 
-def a_release_that_requires_sasl_is_upgraded_and_grows():
+def a_release_that_requires_sasl_is_upgraded_and_scales():
     install_the_last_release("auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app,settings.sessionRequireClientSASLAuth=true")
-    change = "helm upgrade zk deploy/chart --reuse-values --wait --wait-for-jobs --timeout 9m"
-    shell(change)
-    expect("peerAddresses" in shell(f"{change} --set replicaCount=4", fails=True), "a pod that no member admits was not refused")
-    shell(rf"{change} --set 'settings.ringkeeper\.peerAddresses=any'")
-    shell(f"{change} --set replicaCount=4")
-    voters(4)
+    shell(CHANGE)
     expect("terminationGracePeriodSeconds: 70" in shell("helm get manifest zk"), "the grace period is too short")
+    expect("/zookeeper/config" in shell(f"{CHANGE} --set replicaCount=1", fails=True), "a shrink without the permission was not explained")
+    voters(3)
+    shell(f"{CHANGE} --set settings.superUser=app")
+    shell(f"{CHANGE} --set replicaCount=5")
+    voters(5)
+    expect("RK1508" in shell("helm rollback zk", fails=True), "a rollback has left voters without pods")
+    shell("helm rollback zk --wait")
+    shell(f"{CHANGE} --set replicaCount=3")
+    voters(3)
+    shell("helm test zk")
+
+
+def a_static_ensemble_grows():
+    shell(f"{CHANGE} --set scaling.enabled=false")
+    expect("peerAddresses" in shell(f"{CHANGE} --set replicaCount=4", fails=True), "a pod that no member admits was not refused")
+    shell(rf"{CHANGE} --set 'settings.ringkeeper\.peerAddresses=any'")
+    shell(f"{CHANGE} --set replicaCount=4")
+    voters(4)
     shell("helm test zk")
 
 
@@ -227,7 +241,7 @@ STORIES = {
                the_plain_manifests_serve],
     "recovery": [each_procedure_of_the_manual_keeps_the_data],
     "changes": [the_last_release_is_upgraded_and_gets_tls],
-    "logins": [a_release_that_requires_sasl_is_upgraded_and_grows],
+    "logins": [a_release_that_requires_sasl_is_upgraded_and_scales, a_static_ensemble_grows],
     "rollbacks": [no_voter_is_left_without_a_pod],
     "rendered": [manifests_keep_their_secrets_and_scale],
     "locks": [none_is_lost_in_ten_rollouts_and_ten_evictions],

@@ -104,6 +104,21 @@ enableServiceLinks: {{ $v.enableServiceLinks }}
 {{ include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" .Values.derived.superSecret "password") }}
 {{- end -}}
 
+{{/* The same for auth.client.clientUser. Empty without that user. */}}
+{{- define "ringkeeper.asClient" -}}
+{{- with .Values.auth.client }}{{ if and .enabled .clientUser -}}
+{{- $secret := tpl .existingSecret $ | default (print $.Values.derived.name "-client-auth") -}}
+- {name: RINGKEEPER_LOGIN, value: sasl}
+- {name: RINGKEEPER_USER, value: {{ quote .clientUser }}}
+{{ include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $secret "client-password") }}
+{{- end }}{{ end -}}
+{{- end -}}
+
+{{/* The login of the Jobs on the client port. */}}
+{{- define "ringkeeper.login" -}}
+{{- include (ternary "ringkeeper.asSuper" "ringkeeper.asClient" (not (empty .Values.derived.scalesAsSuper))) . -}}
+{{- end -}}
+
 {{/*
 (context, {component, steps, atOnce, pod}): a pod's template. A step has the `words` after `ringkeeper`, and further fields of its container.
 Init containers run one after the other.

@@ -99,8 +99,7 @@ and puts what follows from them into .Values.derived.
 {{- $count := int $v.replicaCount | default $from -}}
 {{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap -}}
 {{- $replacesApache := and $set (not $known) -}}
-{{- $mayScale := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
-{{- $reconfig := and $mayScale (not (include "ringkeeper.refusesDigest" $v)) -}}
+{{- $reconfig := and $v.scaling.enabled (not (or $ownList $replacesApache $v.service.disableBaseClientPort)) -}}
 {{- if and $from (ne $from $count) (not $ownList) -}}
   {{- if $v.diagnosticMode.enabled -}}
     {{- fail (printf "In diagnosticMode the members cannot change: keep replicaCount=%d." $from) -}}
@@ -123,13 +122,14 @@ and puts what follows from them into .Values.derived.
 {{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig "set" $set "known" $known "live" $live
   "asksCluster" (not (empty (or $set (lookup "v1" "Secret" $d.namespace ""))))
   "serves" (and (int $v.replicaCount) (not $v.diagnosticMode.enabled))
-  "hasSuper" (or $mayScale (and $v.backup.schedule (not $ownConfig)))
+  "scalesAsSuper" (and $reconfig (not (include "ringkeeper.refusesDigest" $v)))
+  "hasSuper" (or $reconfig (and $v.backup.schedule (not $ownConfig)))
   "isLoneMember" (and (eq $count 1) (not $ownList) (or (gt $from 1) (eq (toString $live.ZOO_STANDALONE_ENABLED) "no"))) -}}
   {{- $_ := set $d $key $value -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if the servers would refuse the Jobs, which log in by digest. */}}
+{{/* Not empty if the servers would refuse the super user, who logs in by digest. */}}
 {{- define "ringkeeper.refusesDigest" -}}
 {{- $given := list .settings .jvmFlags .extraEnvVars | toYaml | lower }}{{ $is := `\W+(value\W+)?` -}}
 {{- $needsSasl := regexMatch (print "sessionrequireclientsaslauth" $is "true") $given -}}
@@ -141,7 +141,7 @@ and puts what follows from them into .Values.derived.
 {{/*
 How long a stopping pod serves. While DNS shows old addresses, two stops must outlast its cache of 30 s, or the two newest pods
 cannot find each other when the third stops. With TLS or SASL one stop must: those admit a new pod without learning its address.
-`status` asks each member by name, so a hook with it ends that wait early. The hook needs the login and the port that scaling has.
+`status` asks each member by name, so a hook with it ends that wait early. The hook needs the super user and the plaintext port.
 */}}
 {{- define "ringkeeper.stop" -}}
 {{- range list "stopDelaySeconds" "terminationGracePeriodSeconds" -}}
@@ -149,7 +149,7 @@ cannot find each other when the third stops. With TLS or SASL one stop must: tho
 {{- end -}}
 {{- $d := .derived }}{{ $hooks := .lifecycleHooks | default dict -}}
 {{- $forDns := ternary 32 15 (not (empty (or .tls.quorum.enabled .auth.quorum.enabled))) -}}
-{{- $hasHook := and $d.reconfig (not $d.isOldImage) (kindIs "map" $hooks) (not $hooks.preStop) -}}
+{{- $hasHook := and $d.scalesAsSuper (not $d.isOldImage) (kindIs "map" $hooks) (not $hooks.preStop) -}}
 {{- /* `kubectl apply` starts the Job that removes members while their pods already stop. */ -}}
 {{- $delay := include "ringkeeper.text" .stopDelaySeconds | default (ternary (ternary 5 15 $d.asksCluster) $forDns $hasHook) -}}
 {{- $_ := set $d "stopDelayMs" (min (mul $delay 1000) (mul .terminationGracePeriodSeconds 500)) -}}

@@ -1,11 +1,11 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
 {{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap }}
-{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList (and $d.serves $d.reconfig))) }}
-{{- /* This revision cannot change the members, and a rollback to it renders no check. */}}
+{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList (and $d.serves $d.scalesAsSuper))) }}
+{{- /* A rollback to this revision does not change the members, and renders no check. */}}
 {{- $counts := list (printf "%d-members/scaling-false" $d.count) }}{{ $variables := list }}
 {{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
   {{- $counts = append $counts (printf "%d-members/scaling-true" $d.count) }}
-  {{- if $d.serves }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
+  {{- if and $d.serves (not $d.reconfig) }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
 {{- end }}
 {{- range list "count" "reconfig" }}
   {{- $variables = append $variables (dict "name" . "valueFrom" (dict "configMapKeyRef" (dict "name" (print $d.name "-members") "key" . "optional" true))) }}
@@ -18,7 +18,7 @@
 {{- /* A name of a pod that does not exist yet would stay in the DNS cache as missing. */}}
 {{- $service := printf "%s.%s.svc.%s:%v" $d.name $d.namespace $v.clusterDomain $v.service.ports.client }}
 {{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s-0.%s:%v,%s" $d.name $d.domain $v.containerPorts.client $service) }}
-{{- $login := prepend (include "ringkeeper.asSuper" . | fromYamlArray) $server }}
+{{- $user := include "ringkeeper.login" . | fromYamlArray }}{{ $login := prepend $user $server }}
 {{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
 {{- $members := print $d.name "-members" }}{{ $checks := list }}{{ $before := list }}{{ $after := list }}
 
@@ -49,7 +49,11 @@
   {{- $words := concat $member (list "set" "--remove-only" $lines) (ternary (list) (list "--if-serving") (gt $d.from $d.count)) }}
   {{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (dict "name" $d.superSecret "key" "password" "optional" true)) }}
   {{- $variables := concat (initial $login) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) }}
-  {{- $before = append $before (dict "name" "remove" "words" $words "env" $variables) }}
+  {{- if $d.scalesAsSuper }}{{ $before = list (dict "name" "remove" "words" $words "env" $variables) }}
+  {{- else if gt $d.from $d.count }}
+    {{- /* Another login may be missing, or lack the permission. That must stop a shrink, and no other upgrade. */}}
+    {{- $before = list (dict "name" "remove" "words" $words "env" $login) }}
+  {{- end }}
   {{- $variables = append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
   {{- $after = list (dict "name" "set" "words" (concat $member (list "set" "$(LINES)")) "env" $variables) }}
 {{- end }}
@@ -57,14 +61,17 @@
 {{- range $name, $steps := dict "check" $checks "shrink" $before }}{{ with $steps }}
 {{- /* Argo CD runs these hooks before a first installation too, when the chart's account does not exist. */}}
 {{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
-{{ include "ringkeeper.job" (list $ (dict "name" $name "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" "pre-upgrade,pre-rollback")) }}
+{{- $hook := ternary "pre-upgrade" "pre-upgrade,pre-rollback" (and (eq $name "shrink") (not $d.scalesAsSuper)) }}
+{{ include "ringkeeper.job" (list $ (dict "name" $name "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" $hook)) }}
 {{- end }}{{ end }}
 {{- with $after }}
 {{- $job := dict "component" "scaling" "retries" 6 "steps" . }}
 {{- /* A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. */}}
-{{- if gt (int $d.count) 1 }}
+{{- if and $user (gt (int $d.count) 1) }}
 {{ include "ringkeeper.job" (list $ (merge (dict "name" "grow") $job)) }}
 {{- end }}
+{{- if $d.scalesAsSuper }}
 {{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "hook" "post-install,post-upgrade,post-rollback") $job)) }}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -1,13 +1,6 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
 {{- if $d.serves }}
-{{- $variables := list }}{{ $mounts := list }}{{ $volumes := list }}{{ $flags := list }}{{ $auth := $v.auth.client }}
-{{- if $d.reconfig }}
-  {{- $variables = include "ringkeeper.asSuper" . | fromYamlArray }}
-{{- else if and $auth.enabled $auth.clientUser }}
-  {{- $secret := tpl $auth.existingSecret . | default (print $d.name "-client-auth") }}
-  {{- $variables = include "ringkeeper.fromSecret" (list "RINGKEEPER_PASSWORD" $secret "client-password") | fromYamlArray }}
-  {{- $flags = list "--login=sasl" (print "--user=" $auth.clientUser) }}
-{{- end }}
+{{- $variables := include "ringkeeper.login" . | fromYamlArray }}{{ $mounts := list }}{{ $volumes := list }}{{ $flags := list }}
 {{- if $v.service.disableBaseClientPort }}
   {{- $store := $d.stores.client }}{{ $sources := list (dict "secret" (dict "name" $store.secret)) }}
   {{- $server := include "ringkeeper.variables" (include "ringkeeper.environment" . | fromYamlArray) | fromJson }}
