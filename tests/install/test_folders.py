@@ -48,6 +48,15 @@ class Host(Server):
         self.stop()
         return self
 
+    def runs_with(self, name):
+        """Starts and creates a znode. A server creates its progress markers again until it has them open, as their first change shows."""
+        markers = [it / "ringkeeper/has-journal" for it in (self.data, self.data_log)]
+        self.launch().names()
+        until("the markers", lambda: all(it.exists() for it in markers))
+        first = {it: it.read_bytes() for it in markers}
+        self.names(name)
+        until("a change of the markers", lambda: all(it.read_bytes() != first[it] for it in markers))
+
     def files(self):
         return {path: path.lstat().st_mtime_ns for path in self.directory.rglob("*") if path not in (self.cfg, self.log)}
 
@@ -274,7 +283,7 @@ def test_a_take_over_is_finished_after_a_crash():
 def test_a_directory_vanishes_and_comes_back():
     for name in "data", "log", "data/ringkeeper":
         host, away = standalone(), scratch() / "away"
-        host.launch().names("kept")
+        host.runs_with("kept")
         (host.directory / name).rename(away)
         host.ends(1, "RK2012", "is gone")
         host.is_refused("RK2013")
@@ -291,7 +300,7 @@ def test_the_data_is_deleted_or_replaced():
     for lose in lambda it: shutil.rmtree(it.data), lambda it: run("sh", "-c", f"rm -r {it.data}/ringkeeper/*"), replace:
         host = standalone()
         host.data_log = host.data
-        host.launch().names("lost")
+        host.runs_with("lost")
         lose(host)
         host.ends(1, "RK2012")
         mark = re.search(r"delete (\S+)", host.is_refused("RK2013"))[1]
