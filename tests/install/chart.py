@@ -121,9 +121,9 @@ def no_job_needs_a_login_that_is_refused():
 
 
 def jobs_log_in_as_the_client_where_sasl_is_required():
-    def jobs(values):
+    def jobs(values, *flags):
         """The hook and the user of each Job that changes members."""
-        objects = rendered(f"--set=replicaCount=3,settings.sessionRequireClientSASLAuth=true,{values}")
+        objects = rendered(*flags, f"--set=replicaCount=3,{values}")
         found = {}
         for name, job in objects.items():
             if kind := re.match("Job-(grow|shrink|members)", name):
@@ -132,9 +132,18 @@ def jobs_log_in_as_the_client_where_sasl_is_required():
                 found[kind[1]] = hook, variables.get("RINGKEEPER_LOGIN"), variables.get("RINGKEEPER_USER")
         return found
 
-    app, grow = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app", {"grow": (None, "sasl", "app")}
-    same((jobs(app), grow), (jobs(f"{app},scaling.from=5"), grow | {"shrink": ("pre-upgrade", "sasl", "app")}),
-         (jobs(""), {}), (jobs("scaling.from=5"), {"shrink": ("pre-upgrade", None, None)}))
+    app, sasl = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app", "settings.sessionRequireClientSASLAuth=true"
+    x509 = "jvmFlags=-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=x509"
+    grow, shrink = {"grow": (None, "sasl", "app")}, {"shrink": ("pre-upgrade", "sasl", "app")}
+    same((jobs(f"{app},{sasl}"), grow | shrink), (jobs(f"{app},{x509}"), {}), (jobs(sasl), {}),
+         (jobs(f"{sasl},scaling.from=5"), {"shrink": ("pre-upgrade", None, None)}))
+    for values, wanted in {sasl: shrink, "": {"shrink": ("pre-upgrade", None, "super")}}.items():
+        running = rendered(f"--set=replicaCount=5,{app},{values}")
+        with cluster_with(running["StatefulSet"], running["ConfigMap-members"]) as flags:
+            same((jobs(f"{app},{sasl}", *flags), grow | wanted), (jobs(f"{app},{sasl},replicaCount=5", *flags), grow))
+    for kind, key, true in ("ConfigMap", "extraEnvVarsCM", "true"), ("Secret", "extraEnvVarsSecret", base64.b64encode(b"true").decode()):
+        with cluster_with({"apiVersion": "v1", "kind": kind, "metadata": {"name": "mine"}, "data": {"ZOO_CFG_sessionRequireClientSASLAuth": true}}) as flags:
+            same((jobs(f"{app},{key}=mine", *flags), grow))
 
 
 def what_cannot_work_is_refused():

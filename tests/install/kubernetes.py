@@ -19,6 +19,7 @@ from common import HERE, REPOSITORY, VERSION, expect, named, run, scratch, serve
 DOMAIN = "zk-zookeeper-headless.default.svc.cluster.local"
 HOSTS = "zk-zookeeper.default.svc.cluster.local"
 CHANGE = "helm upgrade zk deploy/chart --reuse-values --wait --wait-for-jobs --timeout 9m"
+SASL = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app,settings.sessionRequireClientSASLAuth=true"
 ROLLED = "kubectl rollout status statefulset/zk-zookeeper --timeout=5m"
 
 
@@ -143,9 +144,10 @@ def install_the_last_release(values):
 
 
 def a_release_that_requires_sasl_is_upgraded_and_scales():
-    install_the_last_release("auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app,settings.sessionRequireClientSASLAuth=true")
+    install_the_last_release(SASL)
     shell(CHANGE)
     expect("terminationGracePeriodSeconds: 70" in shell("helm get manifest zk"), "the grace period is too short")
+    voters(3)
     expect("/zookeeper/config" in shell(f"{CHANGE} --set replicaCount=1", fails=True), "a shrink without the permission was not explained")
     voters(3)
     shell(f"{CHANGE} --set settings.superUser=app")
@@ -156,6 +158,17 @@ def a_release_that_requires_sasl_is_upgraded_and_scales():
     shell(f"{CHANGE} --set replicaCount=3")
     voters(3)
     shell("helm test zk")
+
+
+def no_rollback_past_a_required_login_loses_the_quorum():
+    clear()
+    upgrade("replicaCount=1")
+    upgrade("")
+    voters(3)
+    shell(f"{CHANGE} --set replicaCount=2,{SASL}")
+    voters(2)
+    expect("RK1508" in shell("helm rollback zk 1", fails=True), "a rollback has left a voter without a pod")
+    voters(2)
 
 
 def a_static_ensemble_grows():
@@ -242,7 +255,7 @@ STORIES = {
     "recovery": [each_procedure_of_the_manual_keeps_the_data],
     "changes": [the_last_release_is_upgraded_and_gets_tls],
     "logins": [a_release_that_requires_sasl_is_upgraded_and_scales, a_static_ensemble_grows],
-    "rollbacks": [no_voter_is_left_without_a_pod],
+    "rollbacks": [no_voter_is_left_without_a_pod, no_rollback_past_a_required_login_loses_the_quorum],
     "rendered": [manifests_keep_their_secrets_and_scale],
     "locks": [none_is_lost_in_ten_rollouts_and_ten_evictions],
 }

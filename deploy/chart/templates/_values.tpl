@@ -10,6 +10,7 @@ and puts what follows from them into .Values.derived.
   {{- include "ringkeeper.ignore" .Values -}}
   {{- include "ringkeeper.names" . -}}
   {{- include "ringkeeper.membership" . -}}
+  {{- include "ringkeeper.jobLogins" . -}}
   {{- include "ringkeeper.stop" .Values -}}
   {{- include "ringkeeper.stores" . -}}
   {{- include "ringkeeper.sessionSecret" . -}}
@@ -122,20 +123,32 @@ and puts what follows from them into .Values.derived.
 {{- range $key, $value := dict "from" $from "count" $count "reconfig" $reconfig "set" $set "known" $known "live" $live
   "asksCluster" (not (empty (or $set (lookup "v1" "Secret" $d.namespace ""))))
   "serves" (and (int $v.replicaCount) (not $v.diagnosticMode.enabled))
-  "scalesAsSuper" (and $reconfig (not (include "ringkeeper.refusesDigest" $v)))
   "hasSuper" (or $reconfig (and $v.backup.schedule (not $ownConfig)))
   "isLoneMember" (and (eq $count 1) (not $ownList) (or (gt $from 1) (eq (toString $live.ZOO_STANDALONE_ENABLED) "no"))) -}}
   {{- $_ := set $d $key $value -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Not empty if the servers would refuse the super user, who logs in by digest. */}}
-{{- define "ringkeeper.refusesDigest" -}}
-{{- $given := list .settings .jvmFlags .extraEnvVars | toYaml | lower }}{{ $is := `\W+(value\W+)?` -}}
-{{- $needsSasl := regexMatch (print "sessionrequireclientsaslauth" $is "true") $given -}}
-{{- $needsLogin := regexMatch (print "enforce.auth.enabled" $is "true") $given -}}
-{{- $takesDigest := regexMatch (print "enforce.auth.schemes" $is `(\w+ *, *)*(digest|ip)\b`) $given -}}
-{{- if or $needsSasl (and $needsLogin (not $takesDigest)) }}true{{ end -}}
+{{/* (any settings, flags and variables): the login of a Job that servers with them accept. It is digest, sasl, or empty. */}}
+{{- define "ringkeeper.acceptedLogin" -}}
+{{- $given := toYaml . | lower }}{{ $is := `\W+(value\W+)?` }}{{ $schemes := print "enforce.auth.schemes" $is `(\w+ *, *)*` -}}
+{{- if regexMatch (print "sessionrequireclientsaslauth" $is "true") $given }}sasl
+{{- else if not (regexMatch (print "enforce.auth.enabled" $is "true") $given) }}digest
+{{- else if regexMatch (print $schemes `(digest|ip)\b`) $given }}digest
+{{- else if regexMatch (print $schemes `sasl\b`) $given }}sasl
+{{- end -}}
+{{- end -}}
+
+{{/* The login that the new pods accept, and the one that the running pods accept. The super user logs in by digest. */}}
+{{- define "ringkeeper.jobLogins" -}}
+{{- $v := .Values }}{{ $d := $v.derived }}{{ $outside := list -}}
+{{- with $v.extraEnvVarsCM }}{{ $outside = list (lookup "v1" "ConfigMap" $d.namespace (tpl . $)).data }}{{ end -}}
+{{- with $v.extraEnvVarsSecret }}{{ range $name, $value := (lookup "v1" "Secret" $d.namespace (tpl . $)).data -}}
+  {{- $outside = append $outside (dict $name (b64dec $value)) -}}
+{{- end }}{{ end -}}
+{{- $_ := set $d "login" (include "ringkeeper.acceptedLogin" (list $v.settings $v.jvmFlags $v.extraEnvVars $outside)) -}}
+{{- $_ = set $d "liveLogin" (ternary $d.login (include "ringkeeper.acceptedLogin" (list $d.live $outside)) (empty $d.set)) -}}
+{{- $_ = set $d "scalesAsSuper" (and $d.reconfig (eq $d.login "digest")) -}}
 {{- end -}}
 
 {{/*

@@ -1,24 +1,29 @@
 {{- include "ringkeeper.settle" . }}{{ $v := .Values }}{{ $d := $v.derived }}
 {{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap }}
-{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList (and $d.serves $d.scalesAsSuper))) }}
-{{- /* A rollback to this revision does not change the members, and renders no check. */}}
-{{- $counts := list (printf "%d-members/scaling-false" $d.count) }}{{ $variables := list }}
-{{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
-  {{- $counts = append $counts (printf "%d-members/scaling-true" $d.count) }}
-  {{- if and $d.serves (not $d.reconfig) }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
+{{- /* The chart's account may not exist when a hook runs, as before Argo CD's first installation. */}}
+{{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
+{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList)) }}
+{{- /* A rollback renders no check. This hook refuses one that needs a change of members which this revision cannot make. */}}
+{{- $counts := list (printf "%d-members" $d.count) }}{{ $keys := dict "RUNNING_LINKS" "fixedCount" }}{{ $variables := list }}
+{{- if not (and $d.serves $d.scalesAsSuper) }}
+  {{- $counts = list (printf "%d-members/scaling-%v" $d.count $d.reconfig) }}{{ $keys = dict "count" "count" "reconfig" "reconfig" }}
+  {{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
+    {{- $counts = append $counts (printf "%d-members/scaling-%v" $d.count (not $d.reconfig)) }}
+    {{- if and $d.serves (not $d.reconfig) }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
+  {{- end }}
+  {{- $variables = list (dict "name" "RUNNING_LINKS" "value" "$(count)-members/scaling-$(reconfig)") }}
 {{- end }}
-{{- range list "count" "reconfig" }}
-  {{- $variables = append $variables (dict "name" . "valueFrom" (dict "configMapKeyRef" (dict "name" (print $d.name "-members") "key" . "optional" true))) }}
+{{- range $name, $key := $keys }}
+  {{- $variables = prepend $variables (dict "name" $name "valueFrom" (dict "configMapKeyRef" (dict "name" (print $d.name "-members") "key" $key "optional" true))) }}
 {{- end }}
-{{- $variables = append $variables (dict "name" "RUNNING_LINKS" "value" "$(count)-members/scaling-$(reconfig)") }}
 {{- $steps := list (dict "name" "count" "words" (concat (list "container" "check") $counts) "env" $variables) }}
-{{ include "ringkeeper.job" (list $ (dict "name" "count" "component" "scaling" "retries" 0 "steps" $steps "hook" "pre-rollback")) }}
+{{ include "ringkeeper.job" (list $ (dict "name" "count" "component" "scaling" "retries" 0 "steps" $steps "pod" $pod "hook" "pre-rollback")) }}
 {{- end }}
 {{- if $d.serves }}
 {{- /* A name of a pod that does not exist yet would stay in the DNS cache as missing. */}}
 {{- $service := printf "%s.%s.svc.%s:%v" $d.name $d.namespace $v.clusterDomain $v.service.ports.client }}
 {{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s-0.%s:%v,%s" $d.name $d.domain $v.containerPorts.client $service) }}
-{{- $user := include "ringkeeper.login" . | fromYamlArray }}{{ $login := prepend $user $server }}
+{{- $user := include "ringkeeper.login" . | fromYamlArray }}{{ $login := prepend $user $server }}{{ $canLogIn := and $user $d.login }}
 {{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
 {{- $members := print $d.name "-members" }}{{ $checks := list }}{{ $before := list }}{{ $after := list }}
 
@@ -47,27 +52,27 @@
 {{- else if $d.reconfig }}
   {{- /* Members leave before their pods go. An ensemble that is down must not block the upgrade that mends it. */}}
   {{- $words := concat $member (list "set" "--remove-only" $lines) (ternary (list) (list "--if-serving") (gt $d.from $d.count)) }}
-  {{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (dict "name" $d.superSecret "key" "password" "optional" true)) }}
-  {{- $variables := concat (initial $login) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) }}
-  {{- if $d.scalesAsSuper }}{{ $before = list (dict "name" "remove" "words" $words "env" $variables) }}
-  {{- else if gt $d.from $d.count }}
-    {{- /* Another login may be missing, or lack the permission. That must stop a shrink, and no other upgrade. */}}
-    {{- $before = list (dict "name" "remove" "words" $words "env" $login) }}
+  {{- $oldUser := ternary (include "ringkeeper.asSuper" . | fromYamlArray) $user (eq $d.liveLogin "digest") }}{{ $variables := list $server }}
+  {{- with $oldUser }}
+    {{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (merge (dict "optional" true) (last .).valueFrom.secretKeyRef)) }}
+    {{- $variables = concat $variables (initial .) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) }}
+  {{- end }}
+  {{- /* Another user may lack the permission, which must not stop an upgrade that is known to remove no pod. */}}
+  {{- if or $d.scalesAsSuper (gt $d.from $d.count) (and $canLogIn (not $d.from) (not $d.asksCluster)) }}
+    {{- $before = list (dict "name" "remove" "words" $words "env" $variables) }}
   {{- end }}
   {{- $variables = append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
   {{- $after = list (dict "name" "set" "words" (concat $member (list "set" "$(LINES)")) "env" $variables) }}
 {{- end }}
 
 {{- range $name, $steps := dict "check" $checks "shrink" $before }}{{ with $steps }}
-{{- /* Argo CD runs these hooks before a first installation too, when the chart's account does not exist. */}}
-{{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
 {{- $hook := ternary "pre-upgrade" "pre-upgrade,pre-rollback" (and (eq $name "shrink") (not $d.scalesAsSuper)) }}
 {{ include "ringkeeper.job" (list $ (dict "name" $name "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" $hook)) }}
 {{- end }}{{ end }}
 {{- with $after }}
 {{- $job := dict "component" "scaling" "retries" 6 "steps" . }}
 {{- /* A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. */}}
-{{- if and $user (gt (int $d.count) 1) }}
+{{- if and $canLogIn (gt (int $d.count) 1) }}
 {{ include "ringkeeper.job" (list $ (merge (dict "name" "grow") $job)) }}
 {{- end }}
 {{- if $d.scalesAsSuper }}
