@@ -72,6 +72,12 @@ def files(member: Member, pattern: str) -> list[Path]:
     return sorted(member.data.glob(f"ringkeeper/{pattern}"))
 
 
+def has_logged(member: Member, leader: Member) -> bool:
+    """Whether the member's progress marker has reached the leader's last transaction."""
+    status = leader.status()
+    return bool(status) and any(f"reached={status[1]:016x}" in it.read_text() for it in files(member, "has-journal"))
+
+
 def fill(member: Member, leave: int = 0) -> Path:
     """Another program takes all the room but `leave` bytes."""
     filler = member.data / "filler"
@@ -169,7 +175,10 @@ def test_own_files_of_members():
     with small(3, apart=True) as cluster:
         leader = cluster.leader()
         writer = Writer(leader)
-        writer.write(leader, 700)
+        # A quorum can outrun one journal by more than its free space. That member would copy a snapshot, and purge nothing.
+        for _ in range(35):
+            writer.write(leader, 20)
+            wait_for("all journals", lambda: all(has_logged(it, leader) for it in cluster.members), 20)
         cluster.check_same()
         for member in cluster.members:
             expect("RK2111" in member.words and "dataLogDir" in member.words, f"{member} has purged")
