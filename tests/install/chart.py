@@ -88,6 +88,22 @@ def new_names_count():
          (objects["ConfigMap-dashboard"]["data"]["ringkeeper.json"], (CHART / "files/dashboard.json").read_text()))
 
 
+def the_names_of_0_4_0_count():
+    flags = "--set=replicaCount=3", "-f", HERE / "values/v0_4_0.yaml"
+    objects, claimed = rendered(*flags), rendered(*flags, "--set=backup.existingClaim=mine")
+    variables, claim = member(objects)[1], objects["PersistentVolumeClaim-backups"]["spec"]
+    pod, claiming = (it["CronJob-backups"]["spec"]["jobTemplate"]["spec"]["template"]["spec"] for it in (objects, claimed))
+    same((variables["ZOO_CFG_quorum.auth.serverRequireSasl"], "false"), (variables.get("ZOO_CFG_quorum.auth.learnerRequireSasl"), None),
+         (variables["ZOO_CFG_portUnification"], "true"), (variables["ZOO_TLS_QUORUM_ENABLE"], "no"),
+         ("-Dringkeeper.stopDelayMs=7000" in variables["JVMFLAGS"].split(), True),
+         (objects["CronJob-backups"]["spec"]["schedule"], "0 */6 * * *"), (pod["containers"][0]["command"][-2:], ["--rotate", "3"]),
+         (pod["containers"][0]["resources"]["requests"]["memory"], "1Gi"),
+         (claim["resources"]["requests"]["storage"], "20Gi"), (claim["storageClassName"], "cold"),
+         ("PersistentVolumeClaim-backups" in claimed, False),
+         ({"name": "backups", "persistentVolumeClaim": {"claimName": "mine"}} in claiming["volumes"], True),
+         (member(rendered("-f", HERE / "values/backups.yaml"))[0]["command"][:3], ["ringkeeper", "container", "wait"]))
+
+
 def scaling_restarts_no_pod():
     same([rendered(f"--set=replicaCount={count}")["StatefulSet"]["spec"]["template"] for count in (1, 5)])
 
@@ -210,4 +226,4 @@ def checks():
     yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, only_a_new_ensemble_gets_a_session_secret,
                      scaling_restarts_no_pod, stops_outlast_the_dns_cache, what_cannot_work_is_refused, rendering_twice_gives_the_same,
                      what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
-                     no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required)
+                     no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count)

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """The data directory of each release starts, and has the tree that it had.
 
-    tests/install/formats.py                  opens all in releases/; it needs no root
-    tests/install/formats.py record [NAME]    keeps those that $RINGKEEPER_BIN writes, by default under this version's name
+    tests/install/formats.py                             opens all in releases/; it needs no root
+    tests/install/formats.py record [NAME [PART ...]]    keeps those that $RINGKEEPER_BIN writes, by default under this version's name
 
 An archive has the four directories of directories.py. 0.1.0.tar.xz has one, of a member that was killed.
 Those in releases/backups/ have the files of backups.py, and those in releases/earlier/ the directory of earlier.py.
+Those in releases/recoveries/ have the directories of recoveries.py. A PART names one of these four modules; the default is all.
 """
 
 import json
@@ -20,9 +21,11 @@ if __name__ == "__main__":
 import backups  # noqa: E402
 import directories  # noqa: E402
 import earlier  # noqa: E402
+import recoveries  # noqa: E402
 from clients import connected  # noqa: E402
 
 KEPT = HERE / "releases"
+PARTS = {"directories": directories, "backups": backups, "earlier": earlier, "recoveries": recoveries}
 
 
 def member(folder):
@@ -62,12 +65,15 @@ def checks():
         yield f"the profile of {name} is read", partial(backups.profile_is_read, file)
     for file in sorted(KEPT.glob("earlier/*")):
         yield f"the earlier history of {file.name.removesuffix('.tar.xz')} is read", partial(earlier.keeps_its_history, file)
+    for file in sorted(KEPT.glob("recoveries/*")):
+        name = file.name.removesuffix(".tar.xz")
+        yield from ((f"the data of {name} start, {kind}", partial(recoveries.goes_on, file, kind)) for kind in recoveries.SERVED)
+        yield f"the members that {name} prepared serve", partial(recoveries.prepared_members_serve, file)
 
 
-def record(name):
-    directories.record(KEPT / f"{name}.tar.xz")
-    backups.record(KEPT / f"backups/{name}.tar.xz")
-    earlier.record(KEPT / f"earlier/{name}.tar.xz")
+def record(name, parts=()):
+    for part in parts or PARTS:
+        PARTS[part].record((KEPT if part == "directories" else KEPT / part) / f"{name}.tar.xz")
 
 
 if __name__ == "__main__":
@@ -76,7 +82,7 @@ if __name__ == "__main__":
             judge("formats", checks())
         case ["record"]:
             record(VERSION)
-        case ["record", name]:
-            record(name)
+        case ["record", name, *parts] if set(parts) <= set(PARTS):
+            record(name, parts)
         case _:
             sys.exit(__doc__)

@@ -11,6 +11,7 @@ import importlib
 import os
 import sys
 
+import released
 from common import REPOSITORY, judge, namespaces, run, servers, skips, with_tools
 
 PARTS = ["reference", "manual", "transcripts", "chart", "release", "image", "volumes", "moving"]
@@ -31,8 +32,8 @@ else:
     run("cargo", "fetch", "--locked", cwd=REPOSITORY)
     if any(argument.startswith("kubernetes") for argument in sys.argv[1:]):
         skips.need_for_step("install", "kubernetes")
-        if "RINGKEEPER_OLD_BIN" not in os.environ:
-            os.environ["RINGKEEPER_OLD_BIN"] = run(REPOSITORY / "tests/lib/release.sh", "44b2b6b1", timeout=3600).strip()
+        for version in released.COMMITS:
+            os.environ[released.variable(version)] = released.binary(version)
     namespaces.enter()
 with_tools()
 judge("install", checks())

@@ -1,9 +1,10 @@
 #!/usr/bin/env python3
 """Lists the names that a release offers, from its binary and its sources. The tests in this folder hold later builds to the lists.
 
-    RINGKEEPER_BIN=BINARY tests/interface/record.py CHECKOUT tests/interface/v0_2_0
+    RINGKEEPER_BIN=BINARY tests/interface/record.py CHECKOUT tests/interface/v0_4_0
 
-The tests read every folder here. A folder that exists is never written again: it is the promise.
+The tests read every folder here, so a new one gets only the lines that no other has.
+A folder that exists is never written again: it is the promise.
 """
 
 import contextlib
@@ -140,8 +141,10 @@ def main(source: Path, folder: Path) -> None:
         }
     folder.mkdir()
     for name, lines in lists.items():
-        (folder / f"{name}.tsv").write_text("".join(f"{line.rstrip()}\n" for line in lines))
-        print(f"{name}: {len(lines)}")
+        known = {line for file in folder.parent.glob(f"*/{name}.tsv") for line in file.read_text().splitlines()}
+        new = [line for line in map(str.rstrip, lines) if line not in known]
+        (folder / f"{name}.tsv").write_text("".join(f"{line}\n" for line in new))
+        print(f"{name}: {len(lines)}, {len(new)} new")
 
 
 if __name__ == "__main__":

@@ -11,3 +11,6 @@ mod at_83794d1;
 mod exact;
 mod v0_2_0;
 mod v0_3_0;
+mod v0_4_0;
+#[rustfmt::skip]
+mod v0_4_0_hidden;

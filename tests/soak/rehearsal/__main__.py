@@ -2,7 +2,7 @@
 
     python3 tests/soak/rehearsal [--seed N]
 
-It takes the binary from RINGKEEPER_BIN, and builds release 0.3.0 from git unless RINGKEEPER_OLD_BIN names it.
+It takes the binary from RINGKEEPER_BIN, and builds a release from git unless RINGKEEPER_OLD_BIN (0.4.0) or RINGKEEPER_0_3_BIN names it.
 The seed fixes the first server, the order of events and their victims, but not the timing. A failed run keeps its logs.
 """
 
@@ -22,21 +22,23 @@ import cgroups  # noqa: E402
 import datasets  # noqa: E402
 import namespaces  # noqa: E402
 import programme  # noqa: E402
+import released  # noqa: E402
 import servers  # noqa: E402
 import skips  # noqa: E402
-
-RELEASE = "44b2b6b1"
 
 
 def arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 30))
     parser.add_argument("--first", choices=["apache", "release", "build"], help="the first server [default: apache for an even seed]")
+    parser.add_argument("--release", choices=released.COMMITS, help="the release to begin on [default: the last, or as the seed says]")
     parser.add_argument("--stay", action="store_true", help="do not upgrade the release, and so put it to the test")
     parser.add_argument("--only", nargs="+", choices=programme.NAMES, metavar="EVENT", help=f"of: {' '.join(programme.NAMES)}")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
-    options.first = "release" if options.stay else options.first or ["apache", "release"][options.seed % 2]
+    by_seed = "0.3.0" if options.seed % 4 == 3 and not options.stay else released.LAST
+    options.first = "release" if options.stay or options.release else options.first or ["apache", "release"][options.seed % 2]
+    options.release = options.release or by_seed
     return options
 
 
@@ -45,8 +47,7 @@ def prepare(options, scratch):
     servers.install("system", "debian", "venv", "jars39", "chdb", "monitoring", "installing")
     datasets.copy("million", "apache39", scratch / "tree")
     if options.first == "release":
-        old = os.environ.get("RINGKEEPER_OLD_BIN") or subprocess.check_output([TESTS / "lib/release.sh", RELEASE], text=True).strip()
-        shutil.copy(old, scratch / "ringkeeper")
+        shutil.copy(released.binary(options.release), scratch / "ringkeeper")
     subprocess.run(["javac", "-proc:none", "-cp", servers.classpath("apache39"), "-d", scratch, Path(__file__).with_name("Holder.java")],
                    check=True)
 
@@ -63,7 +64,8 @@ def main():
     servers.exit_on_signal()
     scratch = Path(tempfile.mkdtemp(prefix="ringkeeper-rehearsal-"))
     scratch.chmod(0o755)
-    print(f"seed {options.seed}, beginning on {options.first}, in {scratch}", flush=True)
+    first = f"release {options.release}" if options.first == "release" else options.first
+    print(f"seed {options.seed}, beginning on {first}, in {scratch}", flush=True)
     binary = str(Path(servers.ringkeeper_binary()).resolve())
     variables = {"PATH": os.environ["PATH"], "BINARY": binary, "RINGKEEPER_BIN": binary, "RINGKEEPER_CACHE": str(servers.CACHE)}
     hosts = f'umask 022; . {TESTS}/lib/hosts.sh; add_host zk4 10.0.0.14; add_host zk5 10.0.0.15; exec "$@"'

@@ -59,7 +59,7 @@ def begin(world, options):
         migration.from_apache(world)
     elif options.first == "release" and not options.stay:
         migration.from_release(world)
-    world.is_mixed = options.first == "release" and options.stay
+    world.is_mixed = options.stay and options.release == "0.3.0"
     attempt(operations.start_backup, world, "current")
 
 

@@ -1,0 +1,19 @@
+"""The releases that tests upgrade from."""
+
+import os
+import subprocess
+from pathlib import Path
+
+LAST = "0.4.0"
+COMMITS = {"0.3.0": "44b2b6b1", "0.4.0": "4bc5d2c0"}
+
+
+def variable(version):
+    """RINGKEEPER_OLD_BIN names the binary of the last release, and RINGKEEPER_0_3_BIN that of 0.3.0."""
+    return "RINGKEEPER_OLD_BIN" if version == LAST else f"RINGKEEPER_{'_'.join(version.split('.')[:2])}_BIN"
+
+
+def binary(version):
+    """Built from git, unless its variable is set."""
+    build = [Path(__file__).resolve().parent.parent / "lib/release.sh", COMMITS[version]]
+    return os.environ.get(variable(version)) or subprocess.check_output(build, text=True, timeout=3600).strip()
