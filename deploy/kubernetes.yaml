@@ -153,7 +153,7 @@ spec:
       terminationGracePeriodSeconds: 70
       containers:
         - name: zookeeper
-          image: ringkeeper:0.4.0
+          image: ringkeeper:0.5.0
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
