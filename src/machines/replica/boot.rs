@@ -13,6 +13,7 @@ use super::recovery::{
     BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, ProgressNote, Rebuilt, State, check_epochs,
     doubtful_epochs, may_be_purged_through, rebuild, tree_rules, verify_epochs, verify_journal,
 };
+use super::restored_epoch::is_prepared;
 use super::{Effects, Replica, ReplicaSettings, Settings};
 
 /// A replica that has read its data, and the facts that its driver needs to go on.
@@ -83,8 +84,9 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     core.storage.snapshots.on_replayed(replayed, recent.replayed_bytes);
     core.storage.snapshots.is_asked_for = needs_snapshot;
     let member = ensemble.zip(epochs).map(|(settings, epochs)| {
+        let prepared = snapshot.filter(|zxid| replayed == 0 && is_prepared(&core.tree, *zxid));
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
-        Member::start(settings, epochs, recent.records.into(), snapshot_count, seed, turn)
+        Member::start(settings, epochs, recent.records.into(), snapshot_count, prepared, seed, turn)
     });
     if damaged.is_some() {
         core.storage.journal.restart(Zxid::ZERO);

@@ -1,7 +1,8 @@
 //! Where zxids continue after a restore. A backup does not tell how far its ensemble has come since, or whether it was
 //! restored before. The clock does, if no ensemble begins more than one epoch per second.
 
-use ringkeeper_wire::base::{Epoch, WallMs, Zxid};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{Epoch, WallMs, Zxid, path};
 
 /// 2026-01-01T00:00:00Z. Seconds from then on stay below [`EPOCH_MAX`] until 2060.
 const ORIGIN_S: i64 = 1_767_225_600;
@@ -29,6 +30,26 @@ pub fn prepared_zxid(backup: Zxid) -> Zxid {
     let epoch =
         backup.epoch() + if is_counted { EPOCHS_UNSEEN } else { i64::from(backup.counter() >= PREPARED_COUNTER) };
     Zxid(Zxid::begin_of(epoch).0 + i64::from(PREPARED_COUNTER))
+}
+
+/// Whether a snapshot of `tree` at `zxid` is as `backup restore --data-dir` writes it.
+pub(super) fn is_prepared(tree: &Tree, zxid: Zxid) -> bool {
+    // Every snapshot that a member writes has its list of servers.
+    let lists_members = tree.get(path::CONFIG).is_some_and(|node| node.data().is_some_and(|list| !list.is_empty()));
+    if lists_members || zxid.epoch() < EPOCHS_UNSEEN {
+        return false;
+    }
+    // Release 0.3.0 has no counter for it, only the room above the backup.
+    zxid.counter() == PREPARED_COUNTER || last_change(tree).epoch() + EPOCHS_UNSEEN <= zxid.epoch()
+}
+
+fn last_change(tree: &Tree) -> Zxid {
+    let mut znodes = tree.image();
+    let mut last = Zxid::ZERO;
+    while let Some(node) = znodes.next_znode() {
+        last = last.max(node.pzxid).max(node.znode.meta().mzxid);
+    }
+    last
 }
 
 /// The first epoch, if `last` is a prepared state.

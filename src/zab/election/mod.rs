@@ -16,7 +16,8 @@
 //!   voter has voted in this round, has no data, refuses connections on its election port, or is the leader that was
 //!   just left for its silence. A quorum is still required, so this costs no safety, and a voter that is merely slow
 //!   gets the full wait.
-//! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]).
+//! - A server with an empty disk votes only in a new ensemble ([`Newcomer`]), and so does one with a restored backup
+//!   (`prepared.rs`).
 //! - A leader need only reach a quorum, and its followers only the leader (`reach.rs`).
 //!
 //! The machine lives as long as the server. Outside LOOKING it answers the servers that are LOOKING, which is how a
@@ -24,6 +25,7 @@
 
 mod absence;
 mod newcomer;
+mod prepared;
 mod reach;
 mod reconfig;
 #[cfg(test)]
@@ -123,6 +125,8 @@ pub struct Election {
     silent_leader: Option<ServerId>,
     /// Set while this server withholds its vote because its disk is empty.
     newcomer: Option<Newcomer>,
+    /// Set while this server looks with prepared data.
+    prepared: Option<prepared::Prepared>,
     /// For each voter with a worse vote than ours: the vote we last answered, so that we answer it once.
     answered_worse: BTreeMap<ServerId, Vote>,
     resend: ResendTimer,
@@ -186,6 +190,7 @@ impl Election {
             unreachable: BTreeSet::new(),
             silent_leader: None,
             newcomer: None,
+            prepared: None,
             answered_worse: BTreeMap::new(),
             resend: ResendTimer { interval_ms: settings.notification_interval_min_ms, at: now },
             decide_at: None,
@@ -223,6 +228,7 @@ impl Election {
     /// Enters LOOKING with the last zxid and the `currentEpoch` on disk. `last` is `None` for a server without data: it
     /// neither votes nor counts, and can only join a leader that others have elected (ZOOKEEPER-261, 2325).
     pub fn look(&mut self, last: Option<&Durable>, current_epoch: i64, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.prepared = None;
         self.enter(last.map_or(Zxid::NONE, Durable::through), Epoch(current_epoch), None, now, out);
     }
 
@@ -291,6 +297,11 @@ impl Election {
         self.check_quorum(Tally::Changed, now, out);
     }
 
+    /// Whether this server is a voter in an election.
+    fn is_voting(&self) -> bool {
+        self.state == PeerState::Looking && !self.has_resigned && self.view.is_voter(self.me)
+    }
+
     fn lacks_data(&self) -> bool {
         self.initial.zxid == Zxid::NONE
     }
@@ -314,8 +325,9 @@ impl Election {
     }
 
     fn notification(&self, vote: Vote) -> Bytes {
-        let is_withdrawn = self.reach.has_withdrawn && vote.leader == self.me && self.state == PeerState::Looking;
-        let comment = if is_withdrawn && self.view.is_voter(self.me) { reach::WITHDRAWN_PREFIX } else { "" };
+        let is_withdrawn = self.is_voting() && self.reach.has_withdrawn && vote.leader == self.me;
+        let withdrawn = if is_withdrawn { reach::WITHDRAWN_PREFIX } else { "" };
+        let prepared = if self.is_voting() && self.prepared.is_some() { prepared::PREPARED_COMMENT } else { "" };
         Notification {
             state: self.state,
             leader: vote.leader,
@@ -325,7 +337,7 @@ impl Election {
             election_epoch: if self.newcomer.is_some() { 0 } else { vote.election_epoch },
             peer_epoch: vote.peer_epoch,
             version: Notification::VERSION,
-            config: Some(format!("{comment}{}", self.config_to_send())),
+            config: Some(format!("{withdrawn}{prepared}{}", self.config_to_send())),
         }
         .encode()
     }
@@ -375,6 +387,10 @@ impl Election {
         // answers that come one by one may each name another epoch.
         if is_sender_looking && !self.is_repeated(from, &notification) {
             self.resend.at = now.plus_ms(self.resend.interval_ms);
+        }
+        if let Some(prepared) = &mut self.prepared {
+            prepared.on_notification(from, &notification);
+            self.vote_if_prepared_alike(now, out);
         }
         if !self.candidates.is_voter(notification.leader) {
             return;
@@ -572,6 +588,7 @@ impl Election {
     }
 
     pub fn on_tick(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
+        self.vote_if_prepared_alike(now, out);
         self.review_candidacy(now, out);
         if self.next_deadline().is_none_or(|deadline| now < deadline) {
             return;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{Instant, ServerId, Zxid};
-use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::codec::vote::Notification;
 use ringkeeper_wire::marks::mark;
 
 use super::{Election, ElectionEffect, Tally, Vote};
@@ -39,6 +39,11 @@ impl Reach {
     pub fn begin(&mut self, now: Instant) {
         (self.since, self.heard) = (now, BTreeMap::new());
     }
+
+    /// Whether every running voter has had the time to answer in this election.
+    pub fn has_waited_for_all(&self, now: Instant) -> bool {
+        now.millis_since(self.since) >= HEARD_MS
+    }
 }
 
 pub(super) fn is_withdrawn(notification: &Notification) -> bool {
@@ -70,7 +75,7 @@ impl Election {
 
     /// Withdraws if others vote for this server in vain, and stands again when it could win.
     pub(super) fn review_candidacy(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
-        if self.state != PeerState::Looking || self.has_resigned || self.lacks_data() || !self.view.is_voter(self.me) {
+        if !self.is_voting() || self.lacks_data() {
             return;
         }
         let may_support = |id| {

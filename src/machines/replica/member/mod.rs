@@ -67,6 +67,7 @@ use reconfig::membership::Membership;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::session::Ended;
 use ringkeeper_wire::base::{Epoch, Now, ServerId, SplitMix64, Zxid, limits};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::sessions::{Hold, Peers};
 use role::Role;
 
@@ -113,6 +114,8 @@ pub struct Member {
     /// The disk was empty at the start, and no epoch has been adopted since. See
     /// [`EmptyDisk::MayBeNew`].
     is_newcomer: bool,
+    /// The zxid of the data at the start, if `backup restore --data-dir` has written it.
+    prepared: Option<Zxid>,
 }
 
 impl Member {
@@ -123,6 +126,7 @@ impl Member {
         epochs: CheckedEpochs,
         recent: Vec<(Zxid, Bytes)>,
         snapshot_count: usize,
+        prepared: Option<Zxid>,
         seed: u64,
         turn: &mut Turn<'_>,
     ) -> Box<Member> {
@@ -164,6 +168,7 @@ impl Member {
             epochs: EpochFiles::new(&epochs),
             may_vote,
             is_newcomer,
+            prepared,
             settings,
         });
         member.epochs.is_doubtful = is_damaged;
@@ -226,6 +231,13 @@ impl Member {
     /// The last epoch whose lineage this server has.
     pub fn current_epoch(&self) -> Epoch {
         self.epochs.current()
+    }
+
+    /// Whether the data is still as it was prepared, and has been in no epoch.
+    fn is_prepared(&self, core: &Core) -> bool {
+        self.prepared == Some(core.zxids.proposed)
+            && self.epochs.current() == Epoch::of(core.zxids.proposed)
+            && mark("prepared data votes only with its like")
     }
 
     /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.

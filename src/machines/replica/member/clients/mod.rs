@@ -12,7 +12,7 @@
 //!
 //! The mode changes nothing. Its sessions are local ones and end with it; no transaction is made, no zxid moves, and
 //! the answers go to the shards beside whatever waits for a commit (spec: quorum 25 T-6, invariant 22). A member that
-//! has no vote (its disk is damaged, or empty and not trusted) shows nothing.
+//! has no vote (its disk is damaged, prepared from a backup, or empty and not trusted) shows nothing.
 //!
 //! Source: ZK: ReadOnlyZooKeeperServer, QuorumPeer.run.
 
@@ -213,6 +213,7 @@ impl Member {
             && matches!(self.role, Role::Looking)
             && self.service() == Service::Nobody
             && self.may_vote
+            && !self.is_prepared(cx.core)
             && !cx.core.storage.failed
             && self.voting.looking_ms(cx.now.mono) >= READ_ONLY_AFTER_MS_MIN.max(self.settings.tick_ms)
         {

@@ -16,6 +16,7 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::card::Key;
 use ringkeeper_zab::sessions::Hold;
 use ringkeeper_zab::{ElectionEffect, MeshEffect};
+use voting::DataOrigin;
 
 use super::Member;
 use super::events::{Context, LastStep};
@@ -87,7 +88,7 @@ impl Member {
         let durable = core.storage.durable().filter(|_| self.may_vote);
         let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
         tracing::info!(on_disk, epoch = current.0, "looking for a leader");
-        self.voting.look(durable.as_ref(), current, self.is_newcomer, &self.settings, cx);
+        self.begin_next_round(cx);
     }
 
     pub(super) fn tick_election(&mut self, cx: &mut Context<'_>) {
@@ -105,7 +106,14 @@ impl Member {
 
     fn begin_next_round(&mut self, cx: &mut Context<'_>) {
         let durable = cx.core.storage.durable().filter(|_| self.may_vote);
-        self.voting.look(durable.as_ref(), self.epochs.current(), self.is_newcomer, &self.settings, cx);
+        let origin = if self.is_newcomer {
+            DataOrigin::EmptyDisk
+        } else if self.is_prepared(cx.core) {
+            DataOrigin::Prepared
+        } else {
+            DataOrigin::Ensemble
+        };
+        self.voting.look(durable.as_ref(), self.epochs.current(), origin, &self.settings, cx);
     }
 
     pub(super) fn on_mesh_effect(&mut self, effect: MeshEffect, cx: &mut Context<'_>) {

@@ -34,6 +34,15 @@ const ATTEMPTS_AT_ONCE: u64 = 20;
 /// doubles with each term that fails, for members that are slow.
 const GATHER_MS_MAX: u64 = 1_000;
 
+/// Where a member's data comes from. Only the ensemble's own is sure to have all that this member has acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum DataOrigin {
+    Ensemble,
+    EmptyDisk,
+    /// `backup restore --data-dir`.
+    Prepared,
+}
+
 pub struct Voting {
     pub credentials: Credentials,
     election: Election,
@@ -105,7 +114,7 @@ impl Voting {
         &mut self,
         last: Option<&Durable>,
         current: Epoch,
-        is_newcomer: bool,
+        origin: DataOrigin,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
@@ -115,7 +124,14 @@ impl Voting {
         // A new server says that it has nothing in epoch 0, and empty voters would found an ensemble on that word.
         let is_not_new = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
         let current = current.max(Epoch(is_not_new.into()));
-        if last.is_some() && is_newcomer && settings.view.is_voter(settings.me) {
+        let is_newcomer = origin == DataOrigin::EmptyDisk;
+        if let (Some(last), DataOrigin::Prepared) = (last, origin) {
+            tracing::info!(
+                "the data is prepared from a backup: this server votes only if the other voters are prepared too. To \
+                 replace the disk of one member, leave that disk empty"
+            );
+            cx.steps.election(|out| self.election.look_as_prepared(last, now, out));
+        } else if last.is_some() && is_newcomer && settings.view.is_voter(settings.me) {
             tracing::info!(
                 "the disk is empty: in case it replaces another one, this server votes only if all voters report \
                  empty disks. If this ensemble is to begin without all of them, or from a standalone server, create \

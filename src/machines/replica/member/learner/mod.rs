@@ -48,9 +48,10 @@ impl Member {
     pub(super) fn follow(&mut self, leader: ServerId, choice: LeaderChoice, cx: &mut Context<'_>) {
         let (settings, now) = (&self.settings, cx.now.mono);
         let disputed = self.voting.dispute_with(leader);
+        let may_have_forgotten = self.is_newcomer || self.is_prepared(cx.core);
         let has_lineage = self.may_vote
             && disputed.is_none()
-            && (!self.is_newcomer || self.voting.election().has_vote() && settings.view.is_voter(settings.me));
+            && (!may_have_forgotten || self.voting.election().has_vote() && settings.view.is_voter(settings.me));
         let summary = Summary {
             accepted: self.epochs.accepted().0,
             current: self.epochs.current().0,
