@@ -34,6 +34,7 @@ mod stores;
 mod stream;
 #[doc(hidden)]
 pub mod time_flags;
+pub mod undialable;
 mod watches;
 mod words;
 

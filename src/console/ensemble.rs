@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::Json;
 use ringkeeper_client::Options;
+use ringkeeper_client::undialable::Undialable;
 use ringkeeper_client::roll::{self, Roll};
 use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
@@ -156,9 +157,10 @@ fn call(
         if roll.is_in_step(id) { Some(0) } else { (zxid.epoch() == goal.epoch()).then(|| goal.0 - zxid.0) }
     };
     let problem = locked(&texts).values().find_map(|it| roll::certificate_problems(it).next()).map(str::to_owned);
+    let undialable = Undialable::of(&roll, locked(&texts).values());
     let row = |id| Row {
         trouble: (!roll.is_in_step(id)).then(|| roll.state(id)),
-        must_stay: roll.may_stop(&[id], problem.as_deref()).err(),
+        must_stay: roll.may_stop(&[id], problem.as_deref()).and(undialable.may_stop(&roll, &[id])).err(),
         behind: behind(id),
         is_voter: roll.view.is_voter(id),
         line: roll.view.members.get(&id).map(|it| it.to_text()),

@@ -17,3 +17,6 @@ pub const WANTS_TLS: &str = "wants TLS";
 
 // The released `Malformed` and `SnapshotError` give a cause only as a string.
 pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allow on this link";
+
+/// Begins a line of a leader's `srvr`, which goes on with `ID at ADDRESS`.
+pub const CANNOT_DIAL: &str = "Cannot dial: server ";

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{Report, Service, Sizes, TreeReport};
+use ringkeeper_wire::phrases::CANNOT_DIAL;
 
 use super::Word;
 use super::lists::Detail;
@@ -132,6 +133,8 @@ fn server(word: Word, report: &Report) -> String {
     if let Some(trouble) = replica.member.as_ref().and_then(|member| member.trouble) {
         writeln!(text, "Trouble: {trouble}").expect("a String takes everything");
     }
+    let undialable = replica.member.iter().flat_map(|member| &member.undialable_voters);
+    text.extend(undialable.map(|(voter, address)| format!("{CANNOT_DIAL}{voter} at {address}\n")));
     text.extend(replica.host.certificate_problems.iter().map(|it| format!("Certificate problem: {it}\n")));
     text
 }

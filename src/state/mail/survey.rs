@@ -277,6 +277,8 @@ pub struct MemberReport {
     pub flapping_learners: Vec<ServerId>,
     /// On a leader: the round trip to each learner.
     pub round_trips_us: Vec<(ServerId, u64)>,
+    /// On a leader: the voters that follow it, with each address at which it cannot dial them.
+    pub undialable_voters: Vec<(ServerId, String)>,
 }
 
 /// An election, as one member saw it.

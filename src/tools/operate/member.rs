@@ -371,10 +371,12 @@ fn await_spare_quorum(args: &OkToStopArgs) -> Result<[Vec<i64>; 2], String> {
                         if args.wait { &hint } else { "" }
                     )));
                 }
-                match roll.may_stop(&ids, ensemble.certificate_problem().as_deref()) {
+                let undialable = ensemble.undialable(&roll);
+                match roll.may_stop(&ids, ensemble.certificate_problem().as_deref()).and(undialable.may_stop(&roll, &ids)) {
                     _ if ids.is_empty() => "the first server in --server does not say who it is; give its ID".into(),
                     Err(why) => format!("without server {}, {why}", listed(&ids)),
                     Ok(()) => {
+                        undialable.sentences().for_each(|it| eprintln!("warning: {it}"));
                         let left = roll.view.voters().filter(|id| roll.acknowledges(*id) && !ids.contains(id));
                         return Ok([ids.iter().map(|id| id.0).collect(), left.map(|id| id.0).collect()]);
                     }

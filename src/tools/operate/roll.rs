@@ -2,11 +2,12 @@
 //!
 //! This needs only a session and the word `srvr`, which no server can switch off. So members may be Apache's.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use ringkeeper_client::http::is_on_this_host;
+use ringkeeper_client::undialable::Undialable;
 use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
 use ringkeeper_client::{Client, Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
@@ -29,8 +30,8 @@ pub struct EnsembleClient {
     pub addresses: BTreeMap<ServerId, PeerAddress>,
     /// The version that each member last reported.
     versions: Mutex<BTreeMap<ServerId, String>>,
-    /// What the members reported in the last call.
-    certificate_problems: Mutex<BTreeSet<String>>,
+    /// The members' answers to `srvr` in the last call.
+    answers: Mutex<BTreeMap<ServerId, String>>,
     session: Option<Client>,
 }
 
@@ -41,7 +42,7 @@ impl EnsembleClient {
             ids: BTreeMap::new(),
             addresses: BTreeMap::new(),
             versions: Mutex::default(),
-            certificate_problems: Mutex::default(),
+            answers: Mutex::default(),
             session: None,
         }
     }
@@ -99,7 +100,7 @@ impl EnsembleClient {
         let joiner = joiner.filter(|joiner| !view.members.contains_key(&joiner.id));
         let members: Vec<&Member> = view.members.values().chain(joiner).collect();
         self.find(&members);
-        self.certificate_problems = Mutex::default();
+        self.answers = Mutex::default();
         let everybody: Vec<ServerId> = members.iter().map(|member| member.id).collect();
         let mut roll = Roll::call(view, &everybody, |id| self.srvr(id));
         let forwarded = forwarded_ports(&roll, &self.ids);
@@ -148,14 +149,21 @@ impl EnsembleClient {
         {
             self.versions.lock().expect("no holder panics").insert(id, version.to_owned());
         }
-        let problems = certificate_problems(response.as_deref().unwrap_or_default());
-        self.certificate_problems.lock().expect("no holder panics").extend(problems.map(str::to_owned));
+        if let Ok(text) = &response {
+            self.answers.lock().expect("no holder panics").insert(id, text.clone());
+        }
         Answer::of(address, response)
     }
 
     /// One of the problems that the last call has found.
     pub fn certificate_problem(&self) -> Option<String> {
-        self.certificate_problems.lock().expect("no holder panics").first().map(|it| sanitize(it, ""))
+        let answers = self.answers.lock().expect("no holder panics");
+        answers.values().flat_map(|it| certificate_problems(it)).min().map(|it| sanitize(it, ""))
+    }
+
+    /// `roll`: the result of the last call.
+    pub fn undialable(&self, roll: &Roll) -> Undialable {
+        Undialable::of(roll, self.answers.lock().expect("no holder panics").values())
     }
 }
 

@@ -640,6 +640,7 @@ impl Election {
     pub fn on_established(&mut self, epoch: i64) {
         self.elected.peer_epoch = epoch;
         self.reach.has_withdrawn = false;
+        self.reach.step_back_ms = 0;
         self.own.is_ahead_of_elected = false;
     }
 }

@@ -1,4 +1,4 @@
-//! Elections in which not every voter reaches every other (`links.md`, rules P1 to P3).
+//! Elections in which not every voter reaches every other (`links.md`, rules P1 to P4).
 //!
 //! Votes are passed on, so the best candidate wins even if it reaches no quorum, and can then never lead. Such a
 //! candidate *withdraws*. Its vote for itself then has a comment in its view, which Apache and earlier releases ignore.
@@ -26,6 +26,8 @@ pub(super) struct Reach {
     heard: BTreeMap<ServerId, Heard>,
     /// Lasts until this server hears a quorum, or is in an epoch.
     pub has_withdrawn: bool,
+    /// After a term to which no quorum came: how long an election must last before this server stands again.
+    pub step_back_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -73,9 +75,20 @@ impl Election {
         };
     }
 
+    /// No quorum has come to this server's term, though the voters hear it: they may be unable to dial it. Until an
+    /// epoch begins, it leaves the first `ms` of each election to the others.
+    #[doc(hidden)]
+    pub fn step_back(&mut self, ms: u64) {
+        self.reach.has_withdrawn = self.view.is_voter(self.me);
+        self.reach.step_back_ms = ms;
+    }
+
     /// Withdraws if others vote for this server in vain, and stands again when it could win.
     pub(super) fn review_candidacy(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         if !self.is_voting() || self.lacks_data() {
+            return;
+        }
+        if self.reach.has_withdrawn && now.millis_since(self.reach.since) < self.reach.step_back_ms {
             return;
         }
         let may_support = |id| {

@@ -227,6 +227,10 @@ pub struct Leader {
     /// From the last bytes of a learner; see [`Leader::take_summaries`].
     summaries: Vec<(ServerId, Option<LinkId>, Touches)>,
     oracle: oracle::Oracle,
+    /// The term has ended because no quorum has connected.
+    was_unattended: bool,
+    /// The followers that this server cannot dial, so that none of them could lead it.
+    undialable: BTreeSet<ServerId>,
 }
 
 impl Leader {
@@ -270,6 +274,8 @@ impl Leader {
             peers: Peers::default(),
             summaries: Vec::new(),
             oracle: oracle::Oracle::new(elected.has_oracle),
+            was_unattended: false,
+            undialable: BTreeSet::new(),
         };
         if accepted >= EPOCH_MAX {
             leader.abdicate(Abdication::EpochsExhausted, out);
@@ -295,6 +301,12 @@ impl Leader {
 
     pub fn is_established(&self) -> bool {
         self.stage == LeaderStage::Established
+    }
+
+    /// After [`LeaderEffect::Abdicate`]: whether the term has ended because no quorum has connected.
+    #[doc(hidden)]
+    pub fn was_unattended(&self) -> bool {
+        self.was_unattended
     }
 
     pub fn learners(&self) -> &Learners {
@@ -353,6 +365,8 @@ impl Leader {
 
     fn abdicate(&mut self, reason: Abdication, out: &mut Vec<LeaderEffect>) {
         if self.stage != LeaderStage::Over {
+            self.was_unattended =
+                self.stage == LeaderStage::Gathering && !matches!(reason, Abdication::BetterLeaderFound);
             self.stage = LeaderStage::Over;
             out.push(LeaderEffect::Abdicate { why: reason.to_string() });
         }

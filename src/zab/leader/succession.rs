@@ -1,19 +1,37 @@
 //! The leader's part in a hand-over: it chooses a successor, and sends it the state that only a leader has.
 
-use ringkeeper_wire::base::{ServerId, Zxid};
+use std::collections::BTreeSet;
+
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;
 use ringkeeper_wire::codec::succession::{HOMES, Home, PREPARE};
 use ringkeeper_wire::marks::mark;
 
 use super::{Leader, LeaderEffect};
-use crate::learners::LearnerLink;
+use crate::learners::{LearnerLink, LinkStage};
 
 /// A follower is near within twice the shortest round trip, and this much for noise.
 const NEAR_US: u64 = 10_000;
 
 impl Leader {
-    /// The follower to lead next: `wanted`, or else the best by priority, nearness, log and id. Errors: why leadership
-    /// cannot move now.
+    /// The ringkeeper voters that follow, with their links. Unlike Apache's, they always listen on their quorum ports.
+    #[doc(hidden)]
+    pub fn ringkeeper_voters(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
+        let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.is_ringkeeper && link.votes;
+        self.learners.iter().filter(move |(_, link)| follows(link)).map(|(id, link)| (id, link.server))
+    }
+
+    #[doc(hidden)]
+    pub fn set_undialable(&mut self, voters: BTreeSet<ServerId>) {
+        self.undialable = voters;
+    }
+
+    fn can_dial(&self, voter: ServerId) -> bool {
+        !(self.undialable.contains(&voter) && mark("a successor can be dialled"))
+    }
+
+    /// The follower to lead next: `wanted`, or else the best by being dialled, priority, nearness, log and id. Errors:
+    /// why leadership cannot move now.
     pub fn successor(&self, wanted: Option<ServerId>) -> Result<ServerId, String> {
         let view = &self.views.active;
         if self.views.next.is_some() {
@@ -25,11 +43,14 @@ impl Leader {
                 "too few ringkeeper voters follow: Apache's members change their leader only by an election".to_owned()
             );
         }
+        if let Some(id) = wanted.filter(|id| !self.can_dial(*id)) {
+            return Err(format!("the leader cannot dial server {id}; `ringkeeper status` names the port"));
+        }
         let able = ours().filter(|link| view.weight(link.server) > 0 && wanted.is_none_or(|id| id == link.server));
         let round_trip = |link: &LearnerLink| link.round_trip.micros.unwrap_or(u64::MAX);
         let near = ours().map(round_trip).min().unwrap_or(0).saturating_mul(2).saturating_add(NEAR_US);
         let is_near = |link| round_trip(link) <= near && mark("a near successor is preferred");
-        able.max_by_key(|link| (self.priority_of(link), is_near(*link), link.acked, link.server))
+        able.max_by_key(|link| (self.can_dial(link.server), self.priority_of(link), is_near(*link), link.acked, link.server))
             .map(|link| link.server)
             .ok_or_else(|| match wanted {
                 Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
@@ -40,7 +61,7 @@ impl Leader {
     /// The best successor, if its priority is above `own`, and it and a quorum have been in step for `calm_ms`.
     pub fn preferred_successor(&self, own: u8, calm_ms: u64) -> Option<ServerId> {
         let is_calm = |link: &LearnerLink| self.learners.now().millis_since(link.lagged_at) >= calm_ms;
-        let is_preferred = |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link);
+        let is_preferred = |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link) && self.can_dial(link.server);
         let best = self.followers().filter(is_preferred).find(|link| self.successor(None) == Ok(link.server))?;
         // A hand-over would end a synchronization, and disconnect the clients of Apache's members.
         (self.has_quorum_with(is_calm) && !self.is_synchronizing() && !self.learners.are_mixed()).then_some(best.server)

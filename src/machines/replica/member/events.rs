@@ -242,6 +242,10 @@ impl Member {
             PeerNews::Connected { link } => match self.links.get(link) {
                 Some(LinkKind::Election) => self.voting.on_connected(link, cx),
                 Some(LinkKind::Leader) => cx.steps.learner(|out| self.role.learner().on_connected(now, out)),
+                Some(LinkKind::DialCheck) => {
+                    self.dial_checks.on_connected(link, now);
+                    self.close_link(link, cx.out);
+                }
                 Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
             },
             PeerNews::Bytes { link, bytes } => match self.links.get(link) {
@@ -260,7 +264,7 @@ impl Member {
                         self.close_link(link, cx.out);
                     }
                 }
-                None => {} // Closed by this server meanwhile.
+                Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
             },
             PeerNews::Drained { link } => match self.links.get(link) {
                 Some(LinkKind::Learner) => cx.steps.master(|out| self.role.learners().on_drained(link, now, out)),
@@ -274,6 +278,7 @@ impl Member {
                     self.role.learners().on_gone(link);
                 }
                 Some(LinkKind::Leader) => self.on_leader_closed(cx),
+                Some(LinkKind::DialCheck) => self.dial_checks.on_failed(link),
                 Some(LinkKind::Early { .. }) | None => {}
             },
             PeerNews::EpochWritten { file, epoch } => self.on_epoch_written(file, Epoch(epoch), cx),

@@ -11,6 +11,8 @@ pub enum LinkKind {
     Learner,
     /// To the leader, or to this observer's master.
     Leader,
+    /// A dial that only shows whether a voter's port is open.
+    DialCheck,
     /// To a learner that came before the election was over. Its bytes are kept until this server knows whether it
     /// leads.
     Early {
@@ -83,7 +85,7 @@ impl Links {
 
     /// The links that end with the present role.
     pub fn of_role(&self) -> Vec<LinkId> {
-        self.matching(|it| matches!(it, LinkKind::Learner | LinkKind::Leader))
+        self.matching(|it| matches!(it, LinkKind::Learner | LinkKind::Leader | LinkKind::DialCheck))
     }
 
     fn matching(&self, is_wanted: impl Fn(&LinkKind) -> bool) -> Vec<LinkId> {

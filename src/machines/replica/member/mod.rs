@@ -60,6 +60,7 @@ use election::voting::Voting;
 use epoch_change::plan::EpochChange;
 use epoch_change::priority::Priority;
 use events::IdleSteps;
+use leader::dial_checks::DialChecks;
 use leader::learner_sync::LearnerSync;
 use learner::dialling::Dialler;
 use links::Links;
@@ -86,6 +87,7 @@ pub struct Member {
     membership: Membership,
     learner_sync: LearnerSync,
     dialler: Dialler,
+    dial_checks: DialChecks,
     clients: Clients,
     requests: Requests,
     leases: Leases,
@@ -146,6 +148,7 @@ impl Member {
             membership: Membership::default(),
             learner_sync: LearnerSync::new(last, recent, settings.catch_up.commit_log_count),
             dialler: Dialler::new(&settings, seed),
+            dial_checks: DialChecks::default(),
             clients: Clients::new(settings.tick_ms),
             requests: Requests::default(),
             leases: Leases::new(settings.me, turn.core.settings.shard_count, now.mono),

@@ -99,6 +99,7 @@ impl Member {
                 Role::Leading(leader) => leader.learners().round_trips().collect(),
                 _ => Vec::new(),
             },
+            undialable_voters: self.dial_checks.closed_ports().map(|(voter, at)| (voter, at.to_string())).collect(),
             me: self.settings.me,
             view: self.settings.view.to_text(),
             peer_state,

@@ -20,6 +20,7 @@ use voting::DataOrigin;
 
 use super::Member;
 use super::events::{Context, LastStep};
+use super::leader::dial_checks::DialChecks;
 use super::links::LinkKind;
 use super::role::Role;
 use crate::replica::core::SpacePolicy;
@@ -293,6 +294,7 @@ impl Member {
             Role::Leading(leader) => {
                 leader.set_timeout(self.false_alarms.timeout_ms());
                 cx.steps.leader(|out| leader.on_tick(cx.now.mono, out));
+                self.dial_checks.tick(leader, &self.settings.view, &mut self.voting, &mut self.links, cx);
             }
             Role::Following(_) => self.tick_following(cx),
             Role::Looking => self.voting.ask_silent_voters(cx),
@@ -371,6 +373,7 @@ impl Member {
         cx.core.writers.end(cx.core.zxids.proposed);
         self.diagnostics.on_role_ended(cx.now.mono);
         self.epoch_change.on_role_ended();
+        self.dial_checks = DialChecks::default();
         self.voting.resign();
         self.links.of_role().into_iter().for_each(|link| self.close_link(link, cx.out));
     }

@@ -34,6 +34,11 @@ const ATTEMPTS_AT_ONCE: u64 = 20;
 /// doubles with each term that fails, for members that are slow.
 const GATHER_MS_MAX: u64 = 1_000;
 
+/// How much of an election a server leaves to the others when no quorum has come to it. The time doubles with each
+/// such term, but not far: this server may be the only one that can lead.
+const STEP_BACK_MS: u64 = 500;
+const STEP_BACK_DOUBLINGS_MAX: u32 = 4;
+
 /// Where a member's data comes from. Only the ensemble's own is sure to have all that this member has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DataOrigin {
@@ -176,6 +181,14 @@ impl Voting {
         let gather_ms = GATHER_MS_MAX.saturating_mul(1 << self.failed_terms.min(16));
         self.failed_terms += 1;
         gather_ms + 2 * self.mesh.distance_ms()
+    }
+
+    /// No quorum has come to this server's term (`zab/links.md`, rule P4).
+    pub fn step_back(&mut self) {
+        let doublings = self.failed_terms.saturating_sub(1).min(STEP_BACK_DOUBLINGS_MAX);
+        let ms = (STEP_BACK_MS << doublings) + self.mesh.distance_ms();
+        tracing::info!(ms, "no quorum has connected to this server's quorum port: it steps back in the next election");
+        self.election.step_back(ms);
     }
 
     pub fn on_epoch_begun(&mut self, epoch: Epoch) {

@@ -10,6 +10,9 @@ const CALM_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 7;
 const REMEMBERED_MS: u64 = 3_600_000;
 
+/// Doubles with each term to which no quorum comes.
+const STEP_BACK_MS: u64 = 30_000;
+
 #[derive(Default)]
 pub struct Priority {
     pub configured: u8,
@@ -19,12 +22,27 @@ pub struct Priority {
     pub next_question: Instant,
     hand_overs: u32,
     last_hand_over: Instant,
+    /// The terms to which no quorum has come, since this member last led.
+    unattended_terms: u32,
+    /// After such a term, the member claims no priority before this.
+    stepped_back_until: Instant,
 }
 
 impl Priority {
     /// As this member tells its leader.
-    pub fn claimed(&self) -> u8 {
-        if self.is_waived { 0 } else { self.configured }
+    pub fn claimed(&self, now: Instant) -> u8 {
+        if self.is_waived || now < self.stepped_back_until && mark("a priority steps back") { 0 } else { self.configured }
+    }
+
+    /// No quorum has come to this member's term.
+    pub fn step_back(&mut self, now: Instant) {
+        self.stepped_back_until = now.plus_ms(STEP_BACK_MS << self.unattended_terms);
+        self.unattended_terms = (self.unattended_terms + 1).min(DOUBLINGS_MAX);
+    }
+
+    pub fn on_leading(&mut self) {
+        self.unattended_terms = 0;
+        self.stepped_back_until = Instant::default();
     }
 
     /// The member that this leader should hand over to now.

@@ -3,6 +3,7 @@
 //!
 //! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
 
+pub mod dial_checks;
 pub mod learner_sync;
 pub mod rejoins;
 
@@ -15,6 +16,7 @@ use ringkeeper_state::session::Owner;
 use ringkeeper_state::writers::Source;
 use ringkeeper_wire::base::{Epoch, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::peer::Revalidated;
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect};
 
 use super::Member;
@@ -82,7 +84,13 @@ impl Member {
             LeaderEffect::Confirmed => cx.core.waiting.confirm(),
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
             LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
-            LeaderEffect::Abdicate { why } => self.lose_leader(&why, cx),
+            LeaderEffect::Abdicate { why } => {
+                if self.role.leader().was_unattended() && mark("a leader without followers steps back") {
+                    self.voting.step_back();
+                    self.priority.step_back(cx.now.mono);
+                }
+                self.lose_leader(&why, cx);
+            }
         }
     }
 
@@ -90,6 +98,7 @@ impl Member {
     fn on_established(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         tracing::info!(epoch = epoch.0, "leading: a quorum has this server's data");
         self.on_epoch_begun(epoch, cx);
+        self.priority.on_leading();
         let core = &mut cx.core;
         self.leases.touches.begin_term(cx.now.mono);
         // Parity SE-15.

@@ -68,7 +68,6 @@ impl Member {
         learner.holds_clients = self.hold.is_some();
         let connection = LeaderConnection::new(dialling, choice);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
-        self.role.following().lease_requests.priority = self.priority.claimed();
         if is_new_master && self.epoch_change.is_planned() {
             self.disconnect_all(cx); // The leader expects these clients' requests through the old master.
         }
@@ -165,7 +164,7 @@ impl Member {
         let following = self.role.following();
         following.connection.dial_when_due(&mut self.links, self.voting.link_ids(), cx);
         following.tick(cx);
-        self.count_reached_voters(cx);
+        self.claim_priority(cx);
         self.request_lease_when_due(cx);
         let is_apache = self.peers.has_met_plain_zab && self.leader_ability() == Ability::PlainZab;
         let following = self.role.following();
@@ -190,9 +189,11 @@ impl Member {
     }
 
     /// A member that wants to lead must show that no follower would be left out.
-    fn count_reached_voters(&mut self, cx: &mut Context<'_>) {
+    fn claim_priority(&mut self, cx: &mut Context<'_>) {
         const ASK_EVERY_MS: u64 = 1_000;
-        if self.priority.claimed() == 0 || self.settings.observer {
+        let priority = self.priority.claimed(cx.now.mono);
+        self.role.following().lease_requests.priority = priority;
+        if priority == 0 || self.settings.observer {
             return;
         }
         let (now, others) = (cx.now.mono, || self.settings.view.voters().filter(|id| *id != self.settings.me));

@@ -1,0 +1,83 @@
+//! A leader dials both ports of each voter now and then (`zab/links.md`, rule P5). A follower only dials out, so a
+//! firewall in front of it would otherwise show when that follower is elected. A check sends nothing.
+
+use std::collections::BTreeMap;
+
+use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
+use ringkeeper_zab::{Leader, View};
+
+use crate::replica::PeerEffect;
+use crate::replica::member::election::voting::Voting;
+use crate::replica::member::events::Context;
+use crate::replica::member::links::{LinkKind, Links};
+
+const CHECK_EVERY_MS: u64 = 10_000;
+
+/// Long enough for the second SYN. Also the interval of checks that fail.
+const DIAL_MS: u64 = 1_500;
+
+/// A port counts as closed after so many failures in a row.
+const FAILURES_MIN: u32 = 2;
+
+/// The checks of each voter, by its quorum link. So nothing is held against a voter that has restarted.
+#[derive(Default)]
+pub struct DialChecks(BTreeMap<LinkId, (ServerId, [PortCheck; 2])>);
+
+#[derive(Default)]
+struct PortCheck {
+    addresses: Vec<PeerAddress>,
+    /// The dial that is under way.
+    link: Option<LinkId>,
+    due: Instant,
+    failures: u32,
+}
+
+impl DialChecks {
+    pub fn tick(&mut self, leader: &mut Leader, view: &View, voting: &mut Voting, links: &mut Links, cx: &mut Context<'_>) {
+        self.0.retain(|link, (voter, _)| leader.learners().has(*link) && view.is_voter(*voter));
+        for (quorum_link, voter) in leader.ringkeeper_voters().filter(|(_, voter)| view.is_voter(*voter)) {
+            let (_, checks) = self.0.entry(quorum_link).or_insert_with(|| (voter, Default::default()));
+            let ports = [ringkeeper_zab::Member::quorum_addresses, ringkeeper_zab::Member::election_addresses];
+            for (check, addresses_of) in checks.iter_mut().zip(ports) {
+                if check.link.is_some() || cx.now.mono < check.due {
+                    continue;
+                }
+                let link = voting.link_ids().next();
+                links.set(link, LinkKind::DialCheck);
+                check.link = Some(link);
+                check.due = cx.now.mono.plus_ms(DIAL_MS);
+                check.addresses = addresses_of(&view.members[&voter]);
+                let timeout_ms = DIAL_MS + voting.mesh().distance_ms();
+                cx.out.peer.push(PeerEffect::Dial { link, to: check.addresses.clone(), timeout_ms });
+            }
+        }
+        leader.set_undialable(self.closed_ports().map(|(voter, _)| voter).collect());
+    }
+
+    pub fn on_connected(&mut self, link: LinkId, now: Instant) {
+        if let Some(check) = self.end_dial(link) {
+            check.failures = 0;
+            check.due = now.plus_ms(CHECK_EVERY_MS);
+        }
+    }
+
+    pub fn on_failed(&mut self, link: LinkId) {
+        if let Some(check) = self.end_dial(link) {
+            check.failures = check.failures.saturating_add(1);
+        }
+    }
+
+    fn end_dial(&mut self, link: LinkId) -> Option<&mut PortCheck> {
+        let check = self.0.values_mut().flat_map(|(_, checks)| checks).find(|check| check.link == Some(link))?;
+        check.link = None;
+        Some(check)
+    }
+
+    /// Each address at which a voter cannot be dialled.
+    pub fn closed_ports(&self) -> impl Iterator<Item = (ServerId, &PeerAddress)> {
+        self.0.values().flat_map(|(voter, checks)| {
+            let closed = checks.iter().filter(|check| check.failures >= FAILURES_MIN);
+            closed.flat_map(|check| &check.addresses).map(|address| (*voter, address))
+        })
+    }
+}
