@@ -196,7 +196,8 @@ impl ObserverMaster {
         }
         let (told, least_age_ms) = self.learners.overtake(link, self.last_committed);
         let overtaken = &self.expiries[self.expiries.partition_point(|(zxid, _)| *zxid <= told)..];
-        let named = expiring.into_iter().flat_map(|all| overtaken.iter().map(|it| it.1).chain(all.iter().copied()));
+        let nameable = expiring.filter(|all| self.learners.admits_names(link, overtaken.len() + all.len(), out));
+        let named = nameable.into_iter().flat_map(|all| overtaken.iter().map(|it| it.1).chain(all.iter().copied()));
         let is_behind_expiry = expiring.is_none_or(|all| !all.is_empty()) || !overtaken.is_empty();
         let terms = Terms { is_behind_expiry, age_ms: terms.age_ms.max(least_age_ms), ..terms };
         out.push(MasterEffect::Send { link, bytes: terms.answer_naming(named).to_bytes() });

@@ -119,8 +119,9 @@ impl Listener {
 struct Link {
     state: LinkState,
     output: Output,
-    /// The replica waits for the output to be empty.
-    reports_drained: bool,
+    /// The replica waits until all output has left, but for so many bytes that it has sent since. Those must not
+    /// count: pings and leases never end, and would hold back the data for good.
+    sent_since_drain_request: Option<usize>,
     /// The last failure of a dial that has not connected.
     failure: Option<String>,
     /// The last addresses of names that this link uses, while their new lookups are under way.
@@ -129,7 +130,7 @@ struct Link {
 
 impl Link {
     fn new(state: LinkState) -> Link {
-        Link { state, output: Output::default(), reports_drained: false, failure: None, unconfirmed: Vec::new() }
+        Link { state, output: Output::default(), sent_since_drain_request: None, failure: None, unconfirmed: Vec::new() }
     }
 }
 
@@ -319,7 +320,7 @@ impl Peers {
     pub fn flush(&mut self) {
         let mut turn = std::mem::take(&mut self.dirty);
         for id in turn.drain(..) {
-            let Some(Link { state: LinkState::Open(conn), output, reports_drained, .. }) = self.links.get_mut(&id)
+            let Some(Link { state: LinkState::Open(conn), output, sent_since_drain_request, .. }) = self.links.get_mut(&id)
             else {
                 continue;
             };
@@ -327,12 +328,13 @@ impl Peers {
             if conn.full || conn.write_failed {
                 continue;
             }
-            match conn.transport.send(output) {
-                Sent::All => {
-                    if std::mem::take(reports_drained) {
-                        self.events.push((id, LinkEvent::Drained));
-                    }
-                }
+            let sent = conn.transport.send(output);
+            let is_drained = |later: &mut usize| matches!(sent, Sent::All) || output.cost() < *later;
+            if sent_since_drain_request.take_if(is_drained).is_some() {
+                self.events.push((id, LinkEvent::Drained));
+            }
+            match sent {
+                Sent::All => {}
                 Sent::Some => self.mark_dirty(id),
                 Sent::Full => conn.full = true,
                 Sent::Failed => {

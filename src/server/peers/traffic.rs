@@ -199,6 +199,9 @@ impl Peers {
             LinkState::Open(conn) if conn.write_failed => return,
             LinkState::Open(_) | LinkState::Dialling(_) | LinkState::Handshaking { .. } => {}
         }
+        if let Some(later) = &mut link.sent_since_drain_request {
+            *later += bytes.len();
+        }
         link.output.push(bytes);
         if link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
             self.enforce_output_limit(id);
@@ -208,7 +211,7 @@ impl Peers {
 
     pub(super) fn request_drained(&mut self, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
-            link.reports_drained = true;
+            link.sent_since_drain_request = Some(0);
         }
         self.mark_dirty(id); // It may have been empty all along.
     }

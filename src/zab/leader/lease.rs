@@ -182,10 +182,13 @@ impl Leader {
         let age_ms = age_ms.max(least_age_ms);
         let is_untold = |zxid: Zxid| zxid > told;
         let is_behind_expiry = is_untold(self.lease.last_expiry);
-        let can_name =
-            is_behind_expiry && !is_untold(self.lease.unnamed_expiry) && mark("a lease names the expiring sessions");
         let expiries = &self.lease.expiries;
-        let first = if can_name { expiries.partition_point(|(zxid, _)| !is_untold(*zxid)) } else { expiries.len() };
+        let first_untold = expiries.partition_point(|(zxid, _)| !is_untold(*zxid));
+        let can_name = is_behind_expiry
+            && !is_untold(self.lease.unnamed_expiry)
+            && self.learners.admits_names(link, expiries.len() - first_untold, out)
+            && mark("a lease names the expiring sessions");
+        let first = if can_name { first_untold } else { expiries.len() };
         if asked.asks_to_lead {
             self.lease.candidate = Some(server);
         }

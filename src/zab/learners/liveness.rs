@@ -7,8 +7,9 @@ use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::marks::mark;
 
+use super::link::effects_of;
 use super::{LearnerLink, Learners, LinkStage, MasterEffect};
-use crate::sessions::{Ability, SendQueue};
+use crate::sessions::{Ability, SendQueue, TouchRecord};
 
 /// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in step.
 const IN_STEP_MS: u64 = 1_000;
@@ -123,6 +124,29 @@ impl Learners {
         let is_stale =
             |ms: &u64| *ms > self.limits.timing.sync_ms && mark("a learner that is far behind gets no lease");
         (queue.sent_through(queued), Some(queue.lag_ms(self.clock.now())).filter(is_stale).unwrap_or(0))
+    }
+
+    /// Whether the next lease on `link` may name so many expiries (rule L8).
+    pub(crate) fn admits_names<E: From<MasterEffect>>(&mut self, link: LinkId, count: usize, out: &mut Vec<E>) -> bool {
+        let queue = self.links.get_mut(&link).and_then(|learner| learner.send_queue.as_mut());
+        queue.is_none_or(|queue| queue.admits_names(count, effects_of(link, out)))
+    }
+
+    /// Sends the relays that are due. Returns whether there was one.
+    #[doc(hidden)]
+    pub fn relay_touches(&mut self, record: &mut TouchRecord, now: Instant, out: &mut Vec<MasterEffect>) -> bool {
+        let relays = record.take_relays(|link| self.has(link), now);
+        for (link, relay) in &relays {
+            let mut packets = relay.to_packets();
+            if let Some(LearnerLink { server, send_queue: Some(queue), .. }) = self.links.get_mut(link)
+                && !queue.admits_relay(packets.len(), record.relay_bytes_max(), effects_of(*link, out))
+            {
+                tracing::info!(%server, "a voter's link is too slow for the sessions' activity: pausing its relays");
+                packets = record.pause_relays(*link, now).to_packets();
+            }
+            out.push(MasterEffect::Send { link: *link, bytes: packets.into() });
+        }
+        !relays.is_empty()
     }
 
     pub(super) fn note_ended(&mut self, link: LinkId, learner: &LearnerLink) {

@@ -1,16 +1,19 @@
-//! Keeps bulk data from delaying pings and leases on a quorum link (`sessions.md`, rules L6 and L7).
+//! Keeps bulk data from delaying pings and leases on a quorum link (`sessions.md`, rules L6 to L8).
 //!
 //! The driver sends in order, so it gets only one window of ordered packets at a time. The rest waits here, and what
-//! the owner sends directly overtakes it.
+//! the owner sends directly overtakes it. What grows with the number of sessions has a share of each window.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use ringkeeper_wire::base::{Instant, Zxid, limits};
+use ringkeeper_wire::base::{Instant, SessionId, Zxid, limits};
 use ringkeeper_wire::marks::mark;
 
 /// How many windows make a learner's longest backlog. By default a window is 256 KiB.
 const WINDOWS: usize = 512;
+
+/// The expiries that leases name take at most this part of a window.
+const NAMES_PART: usize = 8;
 
 /// The memory that a piece costs beside its bytes.
 const PIECE_COST: usize = size_of::<Piece>();
@@ -38,12 +41,16 @@ pub struct SendQueue {
     waiting: VecDeque<Piece>,
     cost: usize,
     sent_through: Zxid,
+    /// The bytes of named expiries and of relays since the link was last drained.
+    name_bytes: usize,
+    relay_bytes: usize,
+    awaits_drain: bool,
 }
 
 impl SendQueue {
     pub fn new(backlog_bytes_max: usize) -> SendQueue {
         let window = if mark("proofs of life overtake") { (backlog_bytes_max / WINDOWS).max(1) } else { usize::MAX };
-        SendQueue { window, room: window, waiting: VecDeque::new(), cost: 0, sent_through: Zxid::ZERO }
+        SendQueue { window, room: window, waiting: VecDeque::new(), cost: 0, sent_through: Zxid::ZERO, name_bytes: 0, relay_bytes: 0, awaits_drain: false }
     }
 
     /// Sends whole packets in order. Returns whether there is room for them.
@@ -55,9 +62,39 @@ impl SendQueue {
         self.room = self.room.saturating_sub(bytes.len());
         out(ToDriver::Send(bytes));
         if self.room == 0 {
-            out(ToDriver::TellDrained);
+            self.await_drain(out);
         }
         true
+    }
+
+    fn await_drain(&mut self, mut out: impl FnMut(ToDriver)) {
+        if !std::mem::replace(&mut self.awaits_drain, true) {
+            out(ToDriver::TellDrained);
+        }
+    }
+
+    /// Whether a lease may name so many expiries now.
+    pub fn admits_names(&mut self, count: usize, out: impl FnMut(ToDriver)) -> bool {
+        let share = self.window / NAMES_PART;
+        let total = self.name_bytes + count * size_of::<SessionId>();
+        if count > 0 && total > share / 2 {
+            self.await_drain(out);
+        }
+        if total > share && mark("named expiries have a share of the link") {
+            return false;
+        }
+        self.name_bytes = total;
+        true
+    }
+
+    /// Whether a relay of this length may be sent now. Relays get a window, and twice the whole record: after an
+    /// election, a late summary renews every touch.
+    pub fn admits_relay(&mut self, bytes: usize, record_bytes: usize, out: impl FnMut(ToDriver)) -> bool {
+        self.relay_bytes += bytes;
+        if self.relay_bytes > self.window / 4 {
+            self.await_drain(out);
+        }
+        !(self.relay_bytes > self.window.saturating_add(2 * record_bytes) && mark("relays have a share of the link"))
     }
 
     #[cold]
@@ -76,6 +113,9 @@ impl SendQueue {
 
     pub fn on_drained(&mut self, mut out: impl FnMut(ToDriver)) {
         self.room = self.window;
+        self.name_bytes = 0;
+        self.relay_bytes = 0;
+        self.awaits_drain = false;
         while self.room > 0
             && let Some(piece) = self.pop()
         {

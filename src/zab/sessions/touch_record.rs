@@ -26,6 +26,9 @@ const GAP_MS_MAX: i64 = 500;
 /// How long a new leader waits for complete records from a quorum before it restarts all timeouts.
 const GATHER_MS: i64 = 2_000;
 
+/// How long a voter gets no relays after they have exceeded their share of its link.
+const PAUSE_MS: i64 = 30_000;
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Touch {
     at: i64,
@@ -52,6 +55,8 @@ struct Term {
     summaries: BTreeMap<ServerId, Coverage>,
     /// The links that get relays, and whether each has got the whole record.
     voters: BTreeMap<LinkId, bool>,
+    /// Those of them whose relays pause, and until when.
+    paused: BTreeMap<LinkId, i64>,
     unsent: Vec<SessionId>,
     relayed_at: i64,
     /// The sessions that have been silent since before this term.
@@ -241,18 +246,36 @@ impl TouchRecord {
         let is_due = !term.unsent.is_empty() || ms(now) >= term.relayed_at + GRAIN_MS;
         let is_complete = end.complete_age_ms.is_some();
         term.voters.retain(|link, _| is_open(*link));
+        term.unsent.sort_unstable();
+        term.unsent.dedup();
+        term.paused.retain(|_, until| ms(now) < *until);
         let relay = |(link, has_all): (&LinkId, &mut bool)| match (std::mem::replace(has_all, is_complete), is_complete)
         {
             (false, true) => Some((*link, self.list(self.touches.keys(), end.clone(), now))),
             (true, _) if is_due || !is_complete => Some((*link, self.list(term.unsent.iter(), end.clone(), now))),
             _ => None,
         };
-        let relays = term.voters.iter_mut().filter_map(relay).collect();
+        let relays = term.voters.iter_mut().filter(|(link, _)| !term.paused.contains_key(link)).filter_map(relay).collect();
         if is_due {
             (term.relayed_at, term.unsent) = (ms(now), Vec::new());
         }
         self.term = Some(term);
         relays
+    }
+
+    /// The length of a relay of the whole record.
+    pub fn relay_bytes_max(&self) -> usize {
+        Touches::bytes_max(self.touches.len())
+    }
+
+    /// A relay for `link` is not sent (rule L8). Returns the one to send instead, which ends the completeness of that
+    /// voter's record.
+    pub fn pause_relays(&mut self, link: LinkId, now: Instant) -> Touches {
+        if let Some(term) = &mut self.term {
+            term.voters.insert(link, false);
+            term.paused.insert(link, ms(now) + PAUSE_MS);
+        }
+        Touches { sessions: Vec::new(), end: Some(ListEnd::default()) }
     }
 
     /// Takes the inherited sessions that may expire. This epoch's members have reported all touches before `through`,

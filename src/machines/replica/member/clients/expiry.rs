@@ -6,7 +6,7 @@ use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::sessions::{Ability, Ensemble, KnownTo, TouchRecord, earliest_expiry};
-use ringkeeper_zab::{Leader, MasterEffect};
+use ringkeeper_zab::Leader;
 
 use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
@@ -153,9 +153,8 @@ impl Member {
 
     fn relay_touches(&mut self, cx: &mut Context<'_>) {
         let leader = self.role.leader();
-        for (link, relay) in self.leases.touches.take_relays(|link| leader.learners().has(link), cx.now.mono) {
+        if cx.steps.master(|out| leader.learners_mut().relay_touches(&mut self.leases.touches, cx.now.mono, out)) {
             leader.on_touches_relayed();
-            cx.steps.master(|out| out.push(MasterEffect::Send { link, bytes: relay.to_packets().into() }));
         }
     }
 
