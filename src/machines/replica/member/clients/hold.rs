@@ -84,7 +84,8 @@ impl Member {
                 let has_master = self.settings.observer && self.settings.observer_master_port.is_some();
                 // The leader ends the old link before it takes the new one, if it can tell that both are of one server.
                 // It may keep a reconfiguration for a while without ordering it.
-                let can_return = following.learner.leader_ability() >= Ability::TakesBack
+                let can_return = self.leader_ability() >= Ability::TakesBack
+                    && (following.has_lease || mark("a link is reset before its first lease"))
                     && (0..i64::MAX).contains(&self.settings.me.0)
                     && !self
                         .requests
