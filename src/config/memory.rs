@@ -9,6 +9,8 @@
 
 use std::path::Path;
 
+use ringkeeper_wire::base::limits;
+
 use super::assemble::Outside;
 use super::cgroup::{self, Version, text};
 use super::draft::Setting;
@@ -35,6 +37,14 @@ pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) ->
         defaults.push(("preAllocSize", (mib / 16).max(SEGMENT_MIB_MIN) * 1024));
     }
     defaults.into_iter().map(|(key, value)| Setting::new(key, value.to_string(), Place::BuiltIn)).collect()
+}
+
+/// How much may wait for the link to another member: a quarter of the memory, and room for the writes that one member
+/// has under way. Links share the bytes of a write.
+pub fn peer_output_bytes_max(memory_bytes: Option<u64>, record_bytes_max: usize) -> usize {
+    let least = 2 * (limits::OUTSTANDING_BYTES_MAX + record_bytes_max);
+    let quarter = memory_bytes.map_or(usize::MAX, |bytes| bytes as usize / 4);
+    quarter.max(least).min(limits::PEER_OUTPUT_MAX_BYTES)
 }
 
 /// The least of the machine's memory and of the limits of this process' control groups, in bytes.
@@ -146,6 +156,12 @@ mod tests {
         assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "64")])), [64, 352, 64]);
         assert_eq!(shares(&config(1024, &[(CLIENTS_KEY, "2048")])), [2048, 128, 64]);
         assert_eq!(shares(&config(256, &[("ringkeeper.treeMemoryMb", "0"), ("preAllocSize", "32768")])), [64, 0, 32]);
+    }
+
+    #[test]
+    fn a_links_queue_follows_the_memory_and_holds_the_longest_write() {
+        let mib = |memory: u64, record: usize| peer_output_bytes_max(Some(memory * MIB), record << 20) >> 20;
+        assert_eq!([mib(64, 2), mib(256, 2), mib(1024, 2), mib(32768, 2), mib(256, 60)], [36, 64, 256, 256, 152]);
     }
 
     #[test]

@@ -34,7 +34,6 @@ pub struct Booted {
 /// As [`boot`], which leaves the settings beyond [`Settings`] at their defaults.
 pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, now: Now) -> Result<Booted, BootError> {
     let mut booted = boot(media, settings.base.clone(), seed, now)?;
-    booted.replica.take_live_settings(settings);
     booted.replica.core.storage.can_rewind = true;
     if let Some(member) = &mut booted.replica.member {
         member.hold_ms = settings.election_hold_ms;
@@ -44,6 +43,7 @@ pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, n
         member.priority.configured = settings.leader_priority;
         member.backlog_bytes_max = settings.backlog_bytes_max;
     }
+    booted.replica.take_live_settings(settings);
     Ok(booted)
 }
 

@@ -28,7 +28,7 @@ pub struct ReplicaSettings {
     pub early_commit_from_us: Option<u64>,
     /// `ringkeeper.leaderPriority`.
     pub leader_priority: u8,
-    /// How much may wait behind a synchronization. The simulator takes less than a server.
+    /// How much may wait behind a synchronization. Twice as much may wait for a learner's link.
     pub backlog_bytes_max: usize,
     /// `None`: an Apache member takes all that this one does.
     pub apache_limits: Option<ApacheLimits>,

@@ -47,7 +47,7 @@ pub use rebind::{RebindSetup, Rebinder, Rebound};
 use resolve::Resolver;
 use ringkeeper_machines::replica::{Effects, PeerEffect, PeerNews, PeerPort};
 use ringkeeper_state::journal::DiskNews;
-use ringkeeper_wire::base::{Epoch, LinkId, Now, PeerAddress, Throttle};
+use ringkeeper_wire::base::{Epoch, LinkId, Now, PeerAddress, Throttle, limits};
 pub use sasl::SaslGuard;
 pub use tls::{PeerTlsSettings, TlsHandshaker};
 
@@ -91,6 +91,8 @@ pub struct Peers {
     /// `None`: the list of servers never changes.
     keys: Option<unauthenticated::Keys>,
     keepalive: KeepAlive,
+    /// A link for which more waits is closed.
+    output_bytes_max: usize,
     warnings: Throttle,
     /// Limits log lines about unknown peers, so that other lines are not lost.
     refusals: Throttle,
@@ -214,10 +216,15 @@ impl Peers {
             rebinder: None,
             keys: None,
             keepalive,
+            output_bytes_max: limits::PEER_OUTPUT_MAX_BYTES,
             warnings: Throttle::new(1, WARNING_INTERVAL_MS),
             refusals: Throttle::new(3, WARNING_INTERVAL_MS),
             spare: Vec::new(),
         }
+    }
+
+    pub fn limit_output(&mut self, bytes_max: usize) {
+        self.output_bytes_max = bytes_max;
     }
 
     /// Registers the listeners that are new. Call it before anything else.

@@ -203,7 +203,7 @@ impl Peers {
             *later += bytes.len();
         }
         link.output.push(bytes);
-        if link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
+        if link.output.cost() > self.output_bytes_max {
             self.enforce_output_limit(id);
         }
         self.mark_dirty(id);
@@ -220,7 +220,7 @@ impl Peers {
     fn enforce_output_limit(&mut self, id: LinkId) {
         let Some(link) = self.links.get_mut(&id) else { return };
         if let LinkState::Open(conn) = &mut link.state {
-            while !conn.full && link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
+            while !conn.full && link.output.cost() > self.output_bytes_max {
                 match conn.transport.send(&mut link.output) {
                     Sent::Some => {}
                     Sent::Full => conn.full = true,
@@ -228,7 +228,7 @@ impl Peers {
                 }
             }
         }
-        if link.output.cost() > limits::PEER_OUTPUT_MAX_BYTES {
+        if link.output.cost() > self.output_bytes_max {
             tracing::warn!(
                 code = "RK3005",
                 bytes = link.output.cost(),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_auth::tls;
-use ringkeeper_config::{AuthConfig, Config, Placement};
+use ringkeeper_config::{AuthConfig, Config, Machine, Placement, memory};
 use ringkeeper_machines::replica::{
     self, BootMedia, EmptyDisk, Epochs, ProgressNote, ReaperSettings, Replica, SnapshotSettings, StartTimes, TreeLimit,
 };
@@ -98,6 +98,7 @@ fn boot_and_serve(
         journal_cpus: background.as_ref().map(Background::journal_cpus),
         host: Some(host),
         trimmer: super::heap::Trimmer::new(),
+        peer_output_bytes_max: Some(peer_output_bytes_max(config)),
         machines: machines.clone(),
     };
     serve_with(
@@ -419,9 +420,13 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Re
         leader_timeout_ms: config.server.leader_timeout_ms,
         early_commit_from_us: config.server.commits_early.then_some(EARLY_COMMIT_FROM_US),
         leader_priority: config.server.leader_priority,
-        backlog_bytes_max: ringkeeper_wire::base::limits::BACKLOG_BYTES_MAX,
+        backlog_bytes_max: peer_output_bytes_max(config) / 2,
         apache_limits: apache_limits(config),
     }
+}
+
+fn peer_output_bytes_max(config: &Config) -> usize {
+    memory::peer_output_bytes_max(memory::available(&Machine), config.client.field_bytes_max())
 }
 
 fn apache_limits(Config { client, server, .. }: &Config) -> Option<replica::ApacheLimits> {

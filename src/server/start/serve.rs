@@ -238,6 +238,8 @@ pub(super) struct Extras {
     /// Its facts are kept fresh on [`Setup::host`].
     pub host: Option<Host>,
     pub trimmer: Option<Trimmer>,
+    /// How much may wait for the link to another member, if not the usual limit.
+    pub peer_output_bytes_max: Option<usize>,
     /// Is told the load of each executor.
     pub machines: Machines,
 }
@@ -284,7 +286,12 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     };
     let mut plan =
         Plan::build(&setup, booted, listeners, peer_listeners, disk, &lock, descriptors).map_err(cannot_start)?;
-    plan.assignments.iter_mut().flat_map(|it| &mut it.replica).for_each(|it| it.writer_log = writer_log.clone());
+    for replica in plan.assignments.iter_mut().flat_map(|it| &mut it.replica) {
+        replica.writer_log = writer_log.clone();
+        if let (Some(peers), Some(bytes_max)) = (&mut replica.peers, extras.peer_output_bytes_max) {
+            peers.limit_output(bytes_max);
+        }
+    }
     let shards = plan.assignments.iter_mut().flat_map(|it| &mut it.shard);
     shards.for_each(|it| it.sockets.set_handshake_rules(extras.handshake_rules.clone()));
     let stop = plan.stop.clone();

@@ -193,6 +193,7 @@ pub const SHARD_BACKLOG_MAX: usize = 4 * MAILBOX_MESSAGES;
 pub const SHARD_BACKLOG_MS: u64 = 30_000;
 
 /// Bytes that may wait to be sent to another member; beyond it the link is closed, and the learner synchronizes anew.
+/// A server with little memory allows less.
 pub const PEER_OUTPUT_MAX_BYTES: usize = 256 << 20;
 
 /// Bytes of transactions that may wait behind a learner's synchronization; beyond it the learner begins anew. All of it

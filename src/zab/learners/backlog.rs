@@ -12,14 +12,16 @@
 //! stores what it has, connects again, and gets the rest from the journal. Each pass is shorter than the last one if
 //! the link is faster than the writes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, Zxid};
 use ringkeeper_wire::codec::peer::PacketKind;
+use ringkeeper_wire::marks::mark;
 
 use super::link::{LinkStage, effects_of};
-use super::{Learners, MasterEffect};
+use super::{LearnerFault, LearnerLink, Learners, MasterEffect};
 
 /// How many chunks of a snapshot are encoded at a time: enough to keep a link busy for a turn, and few enough for a
 /// short turn.
@@ -123,6 +125,28 @@ impl Learners {
     /// Whether a learner may soon go on from the journal.
     pub fn need_journal(&self) -> bool {
         !self.resuming.is_empty() || self.links.values().any(|it| it.is_catching_up && !it.is_unlisted)
+    }
+
+    /// Drops the learners for whose links more than `queue_bytes_max` waits. The snapshot of a shortened
+    /// synchronization may keep a whole old tree alive, so only `old_trees_max` of those go on: voters' first, then the
+    /// oldest.
+    #[doc(hidden)]
+    pub fn drop_costly(&mut self, queue_bytes_max: usize, old_trees_max: usize, out: &mut Vec<MasterEffect>) {
+        let overflows = |learner: &LearnerLink| {
+            learner.send_queue.as_ref().is_some_and(|queue| queue.cost() > queue_bytes_max)
+                && mark("a link's queue fits the memory")
+        };
+        for link in Vec::from_iter(self.iter().filter(|(_, learner)| overflows(learner)).map(|(link, _)| link)) {
+            self.drop_for(link, LearnerFault::BacklogFull, out);
+        }
+        let keeps_old_tree = |learner: &LearnerLink| {
+            learner.is_shortened && matches!(learner.backlog, Some(Backlog { source: SyncSource::Snapshot { .. }, .. }))
+        };
+        let with_old_trees = self.iter().filter(|(_, learner)| keeps_old_tree(learner));
+        let ranked = BTreeSet::from_iter(with_old_trees.map(|(link, learner)| (!learner.votes, link)));
+        for (_, link) in ranked.into_iter().skip(old_trees_max).filter(|_| mark("old trees fit the memory")) {
+            self.drop_for(link, LearnerFault::TooManyOldTrees, out);
+        }
     }
 
     /// The learner has acknowledged NEWLEADER. Returns whether its link goes on.

@@ -42,6 +42,7 @@ pub(crate) enum LearnerFault {
     TooManyUnlisted,
     TooManySynchronizing,
     BacklogFull,
+    TooManyOldTrees,
     SyncQueueFull,
 }
 
@@ -81,7 +82,8 @@ impl fmt::Display for LearnerFault {
             Self::TooManyUnidentified => "too many connect and do not say who they are",
             Self::TooManyUnlisted => "too many learners that are not in the list of servers",
             Self::TooManySynchronizing => "too many learners are being synchronized",
-            Self::BacklogFull => "more was written than may wait for its link",
+            Self::BacklogFull => "more was written than may wait for its link in this server's memory",
+            Self::TooManyOldTrees => "this server lacks the memory for one more slow snapshot transfer",
             Self::SyncQueueFull => "more waits behind its clients' syncs than may",
         })
     }

@@ -139,6 +139,11 @@ impl SendQueue {
         self.sent_through
     }
 
+    /// The memory of what waits, in bytes.
+    pub fn cost(&self) -> usize {
+        self.cost
+    }
+
     /// How long the oldest piece has waited.
     pub fn lag_ms(&self, now: Instant) -> u64 {
         self.waiting.front().map_or(0, |piece| now.millis_since(piece.since))

@@ -172,6 +172,10 @@ impl Space {
         self.level == Level::Ample && !self.is_blocked()
     }
 
+    pub fn is_short(&self) -> bool {
+        self.level == Level::Short
+    }
+
     /// Whether even the history's small files must go. `has_surplus`: there are snapshots beyond `retain_count`.
     pub(super) fn is_exhausted(&self, has_surplus: bool) -> bool {
         self.is_full || self.level == Level::Short && (self.keeps_files || !has_surplus)

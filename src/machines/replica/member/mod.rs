@@ -204,7 +204,7 @@ impl Member {
 
     /// Limits the committed transactions that are kept in memory for learners.
     pub fn limit_committed_log(&mut self, bytes: u64) {
-        self.learner_sync.limit_bytes(bytes);
+        self.learner_sync.limit_bytes(bytes.min(self.backlog_bytes_max as u64 / 2));
     }
 
     /// See [`Role::leads`].

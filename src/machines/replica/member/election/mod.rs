@@ -29,6 +29,8 @@ use crate::replica::{Effects, EpochFile, PeerEffect, Reload};
 
 pub const DISK_FULL: &str = "the server's disk is full";
 
+const JOURNAL_PURGED: &str = "this server is short of disk space, and has purged the journal that the learner was reading";
+
 /// How a member has come to its leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LeaderChoice {
@@ -290,6 +292,7 @@ impl Member {
             self.clients.grants.tick(self.leases.quorum_confirmed_at(), &self.requests, cx);
         }
         self.tick_touches(cx);
+        self.drop_costly_learners(cx);
         match &mut self.role {
             Role::Leading(leader) => {
                 leader.set_timeout(self.false_alarms.timeout_ms());
@@ -404,9 +407,7 @@ impl Member {
         }
         if !leader.is_established() || self.stalls.is_stalled() {
             for link in self.learner_sync.stop_slow_reads() {
-                if let Some(link) = self.learner_sync.give_up_stretch(link, &mut self.role, cx) {
-                    self.fall_back_to_snapshot(link, cx);
-                }
+                self.give_up_stretch(link, "this server's disk does not answer", cx);
             }
         }
     }
@@ -440,13 +441,18 @@ impl Member {
         let is_unadopted = has_lineage && self.is_unadopted(core);
         // Proposals do not wait for the epoch file, and would take the room of this member's next snapshot.
         let gets_lineage = !has_lineage && !self.epochs.are_written() && self.is_unadopted(core);
+        let may_purge = !self.learner_sync.reads_journal()
+            || core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal");
         let leeway = SpacePolicy {
-            committed: (has_lineage && !self.learner_sync.reads_journal()).then_some(committed),
+            committed: (has_lineage && may_purge).then_some(committed),
             may_snapshot: has_lineage && self.settings.logs() && !is_unadopted,
             is_unadopted: is_unadopted || gets_lineage && mark("a newcomer keeps the reserve"),
         };
         core.disk().manage_space(leeway, cx.now, cx.out);
-        if core.storage.snapshots.space.is_full() {
+        for link in self.learner_sync.purged_stretches(cx.core) {
+            self.give_up_stretch(link, JOURNAL_PURGED, cx);
+        }
+        if cx.core.storage.snapshots.space.is_full() {
             self.leave_role(DISK_FULL, cx);
             if matches!(self.role, Role::Resting)
                 && cx.core.disk().fall_back_to_disk(is_unadopted, cx.out)

@@ -5,9 +5,10 @@
 //!
 //! Source: ZK: LearnerHandler.syncFollower.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{StreamChunks, stream};
 use ringkeeper_wire::base::{Epoch, LinkId, Zxid};
@@ -15,6 +16,7 @@ use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
 
+use crate::replica::core::Core;
 use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
@@ -30,8 +32,9 @@ pub struct LearnerSync {
     committed_log: CommittedLog,
     /// Logged, but not known to be committed. While this server leads, its leader's machine has these.
     uncommitted: VecDeque<(Zxid, Bytes)>,
-    /// Learners for whom a stretch is read. The journal's files are kept meanwhile.
-    stretches: BTreeSet<LinkId>,
+    /// Learners for whom a stretch is read, with its first segment. The journal's files are kept meanwhile, unless the
+    /// disk is short of room.
+    stretches: BTreeMap<LinkId, SegmentId>,
     /// Those of them for whom nothing has been read yet.
     unread: BTreeSet<LinkId>,
     /// How long the disk has owed a part of a stretch; `None` while none is asked for.
@@ -53,7 +56,7 @@ impl LearnerSync {
         LearnerSync {
             committed_log,
             uncommitted: VecDeque::new(),
-            stretches: BTreeSet::new(),
+            stretches: BTreeMap::new(),
             unread: BTreeSet::new(),
             reading_ms: None,
             avoids_reading: false,
@@ -219,7 +222,7 @@ impl LearnerSync {
     ) -> Option<Zxid> {
         let StretchOrder { link, after, through, bytes_max, .. } = order;
         admit_sync(link, SyncKind::Diff, learners, cx)?;
-        self.stretches.insert(link);
+        self.stretches.insert(link, order.segments[0]);
         self.unread.insert(link);
         self.reading_ms.get_or_insert(0);
         tracing::info!(
@@ -255,7 +258,7 @@ impl LearnerSync {
         | StretchNews::Refused { link, .. }
         | StretchNews::Chunk { link, .. }
         | StretchNews::Broken { link, .. }) = news;
-        if !self.stretches.contains(&link) {
+        if !self.stretches.contains_key(&link) {
             return None; // The learner has gone meanwhile.
         }
         self.reading_ms = None;
@@ -288,18 +291,18 @@ impl LearnerSync {
 
     /// Returns the link if the learner can get a snapshot instead. One that has been sent a part has to connect again.
     #[must_use]
-    pub fn give_up_stretch(&mut self, link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
+    pub fn give_up_stretch(&mut self, link: LinkId, why: &str, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
         if self.unread.contains(&link) {
             cx.out.stretches.push(StretchEffect::Forget { link });
-            return self.on_stretch(StretchNews::Refused { link, why: "the journal is slow to read".into() }, role, cx);
+            return self.on_stretch(StretchNews::Refused { link, why: why.into() }, role, cx);
         }
-        cx.steps.master(|out| role.learners().drop_link(link, "this server's disk does not answer", out));
+        cx.steps.master(|out| role.learners().drop_link(link, why, out));
         None
     }
 
     /// This link needs nothing more from the journal.
     pub fn forget_stretch(&mut self, link: LinkId, out: &mut Effects) {
-        if self.stretches.remove(&link) {
+        if self.stretches.remove(&link).is_some() {
             out.stretches.push(StretchEffect::Forget { link });
         }
     }
@@ -308,9 +311,15 @@ impl LearnerSync {
         !self.stretches.is_empty()
     }
 
+    /// The links whose stretches begin in a segment that has been purged.
+    pub fn purged_stretches(&self, core: &Core) -> Vec<LinkId> {
+        let is_purged = |first| !core.storage.journal.segments_from(Zxid::ZERO).contains(first);
+        self.stretches.iter().filter(|(_, first)| is_purged(*first)).map(|(link, _)| *link).collect()
+    }
+
     pub fn tick(&mut self, elapsed_ms: u64) {
         self.reading_ms = self.reading_ms.filter(|_| self.reads_journal()).map(|ms| ms + elapsed_ms);
-        self.unread.retain(|link| self.stretches.contains(link));
+        self.unread.retain(|link| self.stretches.contains_key(link));
     }
 
     /// If reading is stalled, begins no more stretches, and returns the links of those under way.
@@ -319,7 +328,7 @@ impl LearnerSync {
             return Vec::new();
         }
         self.avoids_reading = true;
-        self.stretches.iter().copied().collect()
+        self.stretches.keys().copied().collect()
     }
 
     pub fn on_epoch_begun(&mut self) {

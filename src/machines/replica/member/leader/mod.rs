@@ -256,6 +256,23 @@ impl Member {
         }
     }
 
+    /// No learner may take this server's memory (`zab/links.md`, "What a learner may cost").
+    pub(super) fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
+        if !self.role.has_learners() {
+            return;
+        }
+        // The reserve for old values is as large as the tree's limit.
+        let (reserve, indexes) = cx.core.capacity.limit();
+        let old_trees_max = (reserve / cx.core.tree.weight(indexes).max(1)).max(1) as usize;
+        cx.steps.master(|out| self.role.learners().drop_costly(2 * self.backlog_bytes_max, old_trees_max, out));
+    }
+
+    pub(super) fn give_up_stretch(&mut self, link: LinkId, why: &str, cx: &mut Context<'_>) {
+        if let Some(link) = self.learner_sync.give_up_stretch(link, why, &mut self.role, cx) {
+            self.fall_back_to_snapshot(link, cx);
+        }
+    }
+
     /// The journal on disk does not give this learner what it lacks.
     pub(super) fn fall_back_to_snapshot(&mut self, link: LinkId, cx: &mut Context<'_>) {
         self.send_proposals(cx);
