@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use axum::Json;
 use ringkeeper_client::Options;
-use ringkeeper_client::undialable::Undialable;
 use ringkeeper_client::roll::{self, Roll};
+use ringkeeper_client::undialable::Undialable;
 use ringkeeper_machines::admin::{self, Word};
 use ringkeeper_state::mail::{ElectionReport, Report, SurveyKind};
 use ringkeeper_wire::base::{PeerAddress, ServerId};

@@ -132,7 +132,13 @@ struct Link {
 
 impl Link {
     fn new(state: LinkState) -> Link {
-        Link { state, output: Output::default(), sent_since_drain_request: None, failure: None, unconfirmed: Vec::new() }
+        Link {
+            state,
+            output: Output::default(),
+            sent_since_drain_request: None,
+            failure: None,
+            unconfirmed: Vec::new(),
+        }
     }
 }
 
@@ -327,7 +333,8 @@ impl Peers {
     pub fn flush(&mut self) {
         let mut turn = std::mem::take(&mut self.dirty);
         for id in turn.drain(..) {
-            let Some(Link { state: LinkState::Open(conn), output, sent_since_drain_request, .. }) = self.links.get_mut(&id)
+            let Some(Link { state: LinkState::Open(conn), output, sent_since_drain_request, .. }) =
+                self.links.get_mut(&id)
             else {
                 continue;
             };

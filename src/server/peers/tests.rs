@@ -436,6 +436,16 @@ fn drained_is_reported_once_and_only_on_request() {
 }
 
 #[test]
+fn what_is_sent_behind_the_request_does_not_delay_drained() {
+    let (mut a, _reads_nothing) = connected();
+    a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from_static(b"data") });
+    a.wants(PeerEffect::TellDrained { link: LinkId(2) });
+    a.wants(PeerEffect::Send { link: LinkId(2), bytes: Bytes::from(vec![7; 64 << 20]) });
+    until(&mut [&mut a], |one| one[0].has(2, Event::Drained));
+    assert!(a.peers.links[&LinkId(2)].output.cost() > 0);
+}
+
+#[test]
 fn small_and_large_pieces_leave_in_the_order_in_which_they_came() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let here = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();

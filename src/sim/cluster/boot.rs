@@ -1,6 +1,6 @@
 //! Starts and stops members.
 
-use ringkeeper_machines::replica::{EmptyDisk, ReplicaSettings, TreeLimit};
+use ringkeeper_machines::replica::{EmptyDisk, ReplicaSettings, TreeLimit, prepared_zxid};
 use ringkeeper_machines::shard::{Pool, Shard};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Zxid, limits};
@@ -145,7 +145,7 @@ impl<M: Machine> Cluster<M> {
             (this.durable, this.logged) = (zxid, zxid);
             return Ok(());
         }
-        if zxid < 0 {
+        if zxid < 0 || Zxid(zxid) == prepared_zxid(Zxid::ZERO) {
             if !this.lost {
                 return Err(broken!([35], "member {member} has nothing to show for itself, but its disk is whole"));
             }

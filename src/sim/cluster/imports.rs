@@ -1,9 +1,11 @@
 //! Members whose data is exported and imported again. Each is left with one snapshot of all that it had logged, and no
-//! journal. It must vote with that, and it cannot truncate what was never committed.
+//! journal. It must vote with that, and it cannot truncate what was never committed. A disk that is prepared from
+//! a backup has one snapshot too, and must not be voted with (invariant 72).
 
-use ringkeeper_machines::replica::{Inventory, State, rebuild, tree_rules};
+use ringkeeper_machines::replica::{Inventory, State, prepared_zxid, rebuild, tree_rules};
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter};
+use ringkeeper_wire::base::{SessionId, Zxid};
 
 use super::machine::Machine;
 use super::world::Cluster;
@@ -55,6 +57,24 @@ impl<M: Machine> Cluster<M> {
         self.summary.imports += 1;
         self.note(|| format!("the data of member {member} is imported at {zxid}"));
         Ok(())
+    }
+
+    /// Replaces the disk by one that is prepared from the backup of an empty tree. No identity gives it away.
+    pub(super) fn prepare_disk(&mut self, member: usize) -> Result<(), Failure> {
+        self.lose_disk(member);
+        self.note(|| format!("the disk of member {member} is prepared from a backup"));
+        let state = State::empty(tree_rules(&self.plan.replica_settings(member)));
+        let this = &mut self.members[member];
+        let head = SnapshotHead {
+            zxid: prepared_zxid(Zxid::ZERO),
+            wall: this.clock.now(self.now).wall,
+            digest: state.tree.digest(),
+            max_session: SessionId::NONE,
+            floor: SegmentId(0),
+            journal: 0,
+            epoch: 0,
+        };
+        write_snapshot(&mut this.disk, &head, state)
     }
 }
 

@@ -58,6 +58,14 @@ pub struct Wire {
     pub checker: PeerLinkChecker,
     /// The packets that have reached the accepting end.
     pub arrived: PacketReader,
+    has_carried_bytes: bool,
+}
+
+impl Wire {
+    /// Whether this is a learner's link. A leader's check of a quorum port sends nothing.
+    pub fn is_of_learner(&self) -> bool {
+        self.port != PeerPort::Election && self.has_carried_bytes
+    }
 }
 
 #[derive(Default)]
@@ -66,6 +74,8 @@ pub struct Network {
     pub(super) wire_count: u64,
     /// The blocked paths: from which member to which.
     pub blocked: BTreeSet<(usize, usize)>,
+    /// The dials that a firewall drops: by which member, to which, and to which port. Open wires go on.
+    pub firewalls: Vec<(usize, usize, PeerPort)>,
     /// From which member to which. The others are short and wide.
     pub routes: BTreeMap<(usize, usize), Route>,
     ends: BTreeMap<(usize, LinkId), (u64, usize)>,
@@ -102,7 +112,13 @@ impl Network {
         self.ends.insert((called.0, accepted), (self.wire_count, 1));
         self.wires.insert(
             self.wire_count,
-            Wire { port, ends, checker: PeerLinkChecker::new(), arrived: PacketReader::default() },
+            Wire {
+                port,
+                ends,
+                checker: PeerLinkChecker::new(),
+                arrived: PacketReader::default(),
+                has_carried_bytes: false,
+            },
         );
         self.wire_count
     }
@@ -148,7 +164,7 @@ impl Network {
     /// Whether a path is blocked, a wire in use is dead, or one end of a learner's link has closed and the other has
     /// not noticed.
     pub fn is_troubled(&self) -> bool {
-        let is_gone = |wire: &Wire, end: &End| end.dead || (!end.open && wire.port != PeerPort::Election);
+        let is_gone = |wire: &Wire, end: &End| end.dead || (!end.open && wire.is_of_learner());
         let lost = |wire: &Wire| wire.ends.iter().any(|end| end.open) && wire.ends.iter().any(|end| is_gone(wire, end));
         !self.blocked.is_empty() || self.wires.values().any(lost)
     }
@@ -164,7 +180,9 @@ impl Network {
         rng: &mut Rng,
     ) -> Vec<Scheduled> {
         let route = self.route_to(wire, 1 - from);
-        let Some(end) = self.wires.get_mut(&wire).map(|wire| &mut wire.ends[1 - from]) else { return Vec::new() };
+        let Some(found) = self.wires.get_mut(&wire) else { return Vec::new() };
+        found.has_carried_bytes = true;
+        let end = &mut found.ends[1 - from];
         end.leaves = end.leaves.max(now) + route.bytes_per_ms.map_or(0, |rate| bytes.len() as u64 * 1000 / rate);
         let now = end.leaves + route.delay_us;
         end.under_way += bytes.len();

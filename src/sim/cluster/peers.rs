@@ -98,7 +98,7 @@ impl<M: Machine> Cluster<M> {
         if self.members[caller].life != life || !self.network.dials.contains_key(&(caller, link)) {
             return Ok(());
         }
-        if lost {
+        if lost || self.network.firewalls.contains(&(caller, goal, port)) {
             self.schedule_in(CALL_AGAIN_US, WorldEvent::Called { caller, life, link, goal, port });
             return Ok(());
         }
@@ -245,7 +245,7 @@ impl<M: Machine> Cluster<M> {
     /// A member closes its end of a wire. If the wire was dead, or the other member was gone unnoticed, the bytes sent
     /// until now are lost.
     fn shut(&mut self, wire: u64, side: usize) {
-        let loses = |wire: &Wire| wire.port != PeerPort::Election || wire.ends.iter().any(|end| end.dead);
+        let loses = |wire: &Wire| wire.is_of_learner() || wire.ends.iter().any(|end| end.dead);
         if self.network.wires.get(&wire).is_some_and(loses) {
             self.expiry.fault_until(self.now);
         }

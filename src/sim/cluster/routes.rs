@@ -1,4 +1,6 @@
-//! Long and thin links between members, and names that cannot be looked up.
+//! Long and thin links between members, names that cannot be looked up, and ports that cannot be dialled.
+
+use ringkeeper_machines::replica::PeerPort;
 
 use super::machine::Machine;
 use super::world::Cluster;
@@ -39,6 +41,25 @@ impl<M: Machine> Cluster<M> {
             };
             self.note(|| format!("between the members {a} and {b}: {route:?}"));
             self.network.routes.extend([((a, b), route), ((b, a), route)]);
+        }
+        self.expiry.fault_until(end + 1_000_000);
+    }
+
+    /// In every sixth run, some links can be dialled in one direction only until `end`.
+    pub(super) fn draw_firewalls(&mut self, end: u64) {
+        let mut rng = Rng::new(self.options.seed.rotate_left(16)).fork();
+        if self.plan.is_standalone() || !M::SPEAKS_ZAB || self.options.sabotage.is_some() || !rng.chance(167) {
+            return;
+        }
+        let count = self.members.len();
+        for port in [PeerPort::Quorum, PeerPort::Election, PeerPort::Observers] {
+            let walled = rng.chance(600).then(|| rng.index(count));
+            for (caller, goal) in (0..count).flat_map(|caller| (0..count).map(move |goal| (caller, goal))) {
+                if caller != goal && (walled == Some(goal) || rng.chance(100)) {
+                    self.note(|| format!("member {caller} cannot dial {port:?} of member {goal}"));
+                    self.network.firewalls.push((caller, goal, port));
+                }
+            }
         }
         self.expiry.fault_until(end + 1_000_000);
     }

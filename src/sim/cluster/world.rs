@@ -335,6 +335,7 @@ impl<M: Machine> Cluster<M> {
         }
         let end = self.now + self.plan.duration_ms * 1000;
         self.draw_routes(end);
+        self.draw_firewalls(end);
         if self.has_restores() {
             self.run_with_restores(end)?;
         } else if self.ledger.has_leaders && self.options.sabotage.is_none() {
@@ -344,6 +345,7 @@ impl<M: Machine> Cluster<M> {
         }
         self.run_until(end)?;
         self.network.routes.clear();
+        self.network.firewalls.clear();
         self.heal_and_check()?;
         self.check_writer_notes()
     }

@@ -372,7 +372,10 @@ fn await_spare_quorum(args: &OkToStopArgs) -> Result<[Vec<i64>; 2], String> {
                     )));
                 }
                 let undialable = ensemble.undialable(&roll);
-                match roll.may_stop(&ids, ensemble.certificate_problem().as_deref()).and(undialable.may_stop(&roll, &ids)) {
+                match roll
+                    .may_stop(&ids, ensemble.certificate_problem().as_deref())
+                    .and(undialable.may_stop(&roll, &ids))
+                {
                     _ if ids.is_empty() => "the first server in --server does not say who it is; give its ID".into(),
                     Err(why) => format!("without server {}, {why}", listed(&ids)),
                     Ok(()) => {

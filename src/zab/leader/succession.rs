@@ -50,18 +50,21 @@ impl Leader {
         let round_trip = |link: &LearnerLink| link.round_trip.micros.unwrap_or(u64::MAX);
         let near = ours().map(round_trip).min().unwrap_or(0).saturating_mul(2).saturating_add(NEAR_US);
         let is_near = |link| round_trip(link) <= near && mark("a near successor is preferred");
-        able.max_by_key(|link| (self.can_dial(link.server), self.priority_of(link), is_near(*link), link.acked, link.server))
-            .map(|link| link.server)
-            .ok_or_else(|| match wanted {
-                Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
-                None => "no other voter follows this leader".to_owned(),
-            })
+        able.max_by_key(|link| {
+            (self.can_dial(link.server), self.priority_of(link), is_near(*link), link.acked, link.server)
+        })
+        .map(|link| link.server)
+        .ok_or_else(|| match wanted {
+            Some(id) => format!("server {id} is no ringkeeper voter that follows this leader now"),
+            None => "no other voter follows this leader".to_owned(),
+        })
     }
 
     /// The best successor, if its priority is above `own`, and it and a quorum have been in step for `calm_ms`.
     pub fn preferred_successor(&self, own: u8, calm_ms: u64) -> Option<ServerId> {
         let is_calm = |link: &LearnerLink| self.learners.now().millis_since(link.lagged_at) >= calm_ms;
-        let is_preferred = |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link) && self.can_dial(link.server);
+        let is_preferred =
+            |link: &&LearnerLink| self.priority_of(link) > own && is_calm(link) && self.can_dial(link.server);
         let best = self.followers().filter(is_preferred).find(|link| self.successor(None) == Ok(link.server))?;
         // A hand-over would end a synchronization, and disconnect the clients of Apache's members.
         (self.has_quorum_with(is_calm) && !self.is_synchronizing() && !self.learners.are_mixed()).then_some(best.server)

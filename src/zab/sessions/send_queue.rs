@@ -50,7 +50,16 @@ pub struct SendQueue {
 impl SendQueue {
     pub fn new(backlog_bytes_max: usize) -> SendQueue {
         let window = if mark("proofs of life overtake") { (backlog_bytes_max / WINDOWS).max(1) } else { usize::MAX };
-        SendQueue { window, room: window, waiting: VecDeque::new(), cost: 0, sent_through: Zxid::ZERO, name_bytes: 0, relay_bytes: 0, awaits_drain: false }
+        SendQueue {
+            window,
+            room: window,
+            waiting: VecDeque::new(),
+            cost: 0,
+            sent_through: Zxid::ZERO,
+            name_bytes: 0,
+            relay_bytes: 0,
+            awaits_drain: false,
+        }
     }
 
     /// Sends whole packets in order. Returns whether there is room for them.

@@ -255,7 +255,8 @@ impl TouchRecord {
             (true, _) if is_due || !is_complete => Some((*link, self.list(term.unsent.iter(), end.clone(), now))),
             _ => None,
         };
-        let relays = term.voters.iter_mut().filter(|(link, _)| !term.paused.contains_key(link)).filter_map(relay).collect();
+        let relays =
+            term.voters.iter_mut().filter(|(link, _)| !term.paused.contains_key(link)).filter_map(relay).collect();
         if is_due {
             (term.relayed_at, term.unsent) = (ms(now), Vec::new());
         }

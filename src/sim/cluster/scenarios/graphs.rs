@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use ringkeeper_machines::replica::PeerPort;
+
 use super::*;
 use crate::failure::broken;
 
@@ -75,4 +77,40 @@ fn a_half_cut_voter_is_ahead() {
         s.wait(20)?;
         must_commit_on(&[(0, 1), (0, 2), (1, 2), (2, 3)].into(), s)
     });
+}
+
+/// Three voters start behind firewalls: every set of dials to quorum ports, with every set of election links.
+#[test]
+fn every_set_of_dials_that_work_in_one_direction_only() {
+    let downwards = Vec::from_iter(pairs(3).into_iter().map(|(low, high)| (high, low)));
+    let all = [pairs(3), downwards.clone()].concat();
+    let subset = |of: &[(usize, usize)], bits: u64| {
+        Graph::from_iter((0..).zip(of).filter(|(at, _)| bits >> at & 1 == 1).map(|it| *it.1))
+    };
+    for seed in 0..1 << 9 {
+        let no_quorum_dial = subset(&all, seed);
+        // The higher id opens an election link. The lower one only asks for that.
+        let no_election_dial = &subset(&downwards, seed >> 6) | &subset(&pairs(3), seed % 7);
+        let can_follow = |&(follower, leader): &(usize, usize)| {
+            !no_quorum_dial.contains(&(follower, leader))
+                && !no_election_dial.contains(&(follower.max(leader), follower.min(leader)))
+        };
+        if !all.iter().any(can_follow) {
+            continue;
+        }
+        let story = |s: &mut Script| {
+            (0..3).for_each(|member| s.stop(member));
+            s.network.firewalls.extend(no_quorum_dial.iter().map(|(from, to)| (*from, *to, PeerPort::Quorum)));
+            s.network.firewalls.extend(no_election_dial.iter().map(|(from, to)| (*from, *to, PeerPort::Election)));
+            let epoch = s.epoch();
+            (0..3).try_for_each(|member| s.boot(member))?;
+            let outcome = s.within(10_000, 73, |s| {
+                s.until("a voter leads", |s| s.epoch() > epoch && s.serves(s.roles::<1>()[0]))?;
+                s.connect_to(s.roles::<1>()[0])?;
+                s.write(b"commits")
+            });
+            outcome.map_err(|why| why.context(format!("{:?}", s.network.firewalls)))
+        };
+        must_hold(play(seed, &calm(), &story));
+    }
 }

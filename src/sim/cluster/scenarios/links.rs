@@ -10,7 +10,7 @@ use crate::protocol::Op;
 
 const VALUE: [u8; 4_000] = [7; 4_000];
 
-fn wide() -> Plan {
+pub(super) fn wide() -> Plan {
     Plan { segment_bytes: 4 << 20, backlog_bytes_max: Some(4 << 20), ..calm() }
 }
 
@@ -19,7 +19,7 @@ pub(super) fn must_be(is_so: bool, invariant: u8, what: &str) -> Step {
 }
 
 /// The other client connects, and writes so many values, one every `pause_ms`.
-fn write_beside(s: &mut Script, member: usize, count: usize, pause_ms: u64) -> Step {
+pub(super) fn write_beside(s: &mut Script, member: usize, count: usize, pause_ms: u64) -> Step {
     if s.clients[0].state == ClientState::Down {
         s.dial_member(0, member, 40_000)?;
         s.until("the writer is connected", |s| s.clients[0].state == ClientState::Up)?;
@@ -31,20 +31,25 @@ fn write_beside(s: &mut Script, member: usize, count: usize, pause_ms: u64) -> S
 }
 
 /// The client is answered at once, for so long.
-fn must_be_served(s: &mut Script, seconds: u64) -> Step {
+pub(super) fn must_be_served(s: &mut Script, seconds: u64) -> Step {
     (0..2 * seconds).try_for_each(|_| s.within(100, 62, |s| s.request(Op::Ping)).and_then(|()| s.wait(500)))
 }
 
-/// Returns a follower that lacks 400 kB, and gets a snapshot at 100 kB/s.
-fn begin_transfer(s: &mut Script) -> Step<usize> {
-    let [leader, _, far] = s.roles();
-    s.stop(far);
-    s.connect_to(leader)?;
+/// Adds 400 kB to the tree.
+pub(super) fn fill_tree(s: &mut Script) -> Step {
+    s.connect_to(s.roles::<1>()[0])?;
     for number in 0..100 {
         let (path, acl) = (format!("/{number}"), Some(vec![Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }]));
         s.request(Op::Create { code: 1, path, data: Some(VALUE.into()), acl, flags: 0, ttl: 0 })?;
     }
-    s.wait(1_000)?;
+    s.wait(1_000)
+}
+
+/// Returns a follower that lacks 400 kB, and gets a snapshot at 100 kB/s.
+fn begin_transfer(s: &mut Script) -> Step<usize> {
+    let [_, _, far] = s.roles();
+    s.stop(far);
+    fill_tree(s)?;
     s.place(far, 40, Some(100));
     s.boot(far)?;
     s.until("the transfer begins", |s| s.members[far].snapshots_received == 1).map(|()| far)
@@ -106,6 +111,21 @@ fn a_firewall_forgets_the_link_to_the_leader() {
 }
 
 #[test]
+fn a_far_followers_new_link_is_reset_too() {
+    scenario(&calm(), "a link is reset before its first lease", Invariant(62), |s| {
+        let [leader, far] = s.roles();
+        s.connect_to(far)?;
+        s.place(far, 100, None);
+        s.wait(1_000)?;
+        for _ in 0..2 {
+            s.reset_link(far, leader)?;
+            s.until("the follower is back", |s| s.serves(far))?;
+        }
+        s.within(2_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+#[test]
 fn a_far_follower_is_cut_off_for_seconds() {
     scenario(&calm(), "a long cut needs no recovery time", Invariant(62), |s| {
         let [_, follower] = s.roles();
@@ -148,7 +168,7 @@ fn a_burst_of_writes_fills_a_thin_link() {
     }
 }
 
-fn mastered() -> Plan {
+pub(super) fn mastered() -> Plan {
     Plan { votes: vec![true, true, true, false], observer_masters: true, ..wide() }
 }
 

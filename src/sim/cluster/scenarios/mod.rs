@@ -10,6 +10,7 @@ mod graphs;
 mod hiccups;
 mod history;
 mod links;
+mod one_member;
 mod promises;
 mod round_trips;
 mod script;

@@ -1,6 +1,7 @@
 //! Elections as stories, one server at a time, against Apache's rules.
 
 mod grid;
+mod prepared;
 mod sim;
 
 use std::collections::BTreeSet;

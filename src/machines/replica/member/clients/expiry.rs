@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::sessions::{Ability, Ensemble, KnownTo, TouchRecord, earliest_expiry};
 use ringkeeper_zab::Leader;
+use ringkeeper_zab::sessions::{Ability, Ensemble, KnownTo, TouchRecord, earliest_expiry};
 
 use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;

@@ -29,7 +29,8 @@ use crate::replica::{Effects, EpochFile, PeerEffect, Reload};
 
 pub const DISK_FULL: &str = "the server's disk is full";
 
-const JOURNAL_PURGED: &str = "this server is short of disk space, and has purged the journal that the learner was reading";
+const JOURNAL_PURGED: &str =
+    "this server is short of disk space, and has purged the journal that the learner was reading";
 
 /// How a member has come to its leader.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -31,7 +31,11 @@ pub struct Priority {
 impl Priority {
     /// As this member tells its leader.
     pub fn claimed(&self, now: Instant) -> u8 {
-        if self.is_waived || now < self.stepped_back_until && mark("a priority steps back") { 0 } else { self.configured }
+        if self.is_waived || now < self.stepped_back_until && mark("a priority steps back") {
+            0
+        } else {
+            self.configured
+        }
     }
 
     /// No quorum has come to this member's term.

@@ -33,7 +33,14 @@ struct PortCheck {
 }
 
 impl DialChecks {
-    pub fn tick(&mut self, leader: &mut Leader, view: &View, voting: &mut Voting, links: &mut Links, cx: &mut Context<'_>) {
+    pub fn tick(
+        &mut self,
+        leader: &mut Leader,
+        view: &View,
+        voting: &mut Voting,
+        links: &mut Links,
+        cx: &mut Context<'_>,
+    ) {
         self.0.retain(|link, (voter, _)| leader.learners().has(*link) && view.is_voter(*voter));
         for (quorum_link, voter) in leader.ringkeeper_voters().filter(|(_, voter)| view.is_voter(*voter)) {
             let (_, checks) = self.0.entry(quorum_link).or_insert_with(|| (voter, Default::default()));

@@ -291,7 +291,13 @@ impl LearnerSync {
 
     /// Returns the link if the learner can get a snapshot instead. One that has been sent a part has to connect again.
     #[must_use]
-    pub fn give_up_stretch(&mut self, link: LinkId, why: &str, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
+    pub fn give_up_stretch(
+        &mut self,
+        link: LinkId,
+        why: &str,
+        role: &mut Role,
+        cx: &mut Context<'_>,
+    ) -> Option<LinkId> {
         if self.unread.contains(&link) {
             cx.out.stretches.push(StretchEffect::Forget { link });
             return self.on_stretch(StretchNews::Refused { link, why: why.into() }, role, cx);

@@ -1,0 +1,203 @@
+//! No single member overwrites or stops the ensemble (invariants 72 to 75).
+
+use ringkeeper_machines::replica::PeerPort;
+
+use super::links::{fill_tree, mastered, must_be, must_be_served, wide, write_beside};
+use super::script::{CLIENT, FOR_GOOD};
+use super::*;
+use crate::client::ClientState;
+use crate::protocol::Op;
+
+#[test]
+fn a_prepared_voter_meets_one_that_lags() {
+    scenario(&calm(), "prepared data votes only with its like", Invariant(72), |s| {
+        let [intact, prepared, lagging] = s.roles();
+        s.stop(lagging);
+        s.connect_to(intact)?;
+        s.write(b"acknowledged")?;
+        s.stop(intact);
+        s.stop(prepared);
+        s.prepare_disk(prepared)?;
+        s.within(40_000, 72, |s| {
+            s.boot(lagging)?;
+            for _ in 0..2 {
+                s.restart(prepared)?;
+                s.wait(8_000)?;
+            }
+            s.boot(intact)?;
+            s.settle()?;
+            s.must_agree()
+        })
+    });
+}
+
+fn close_quorum_port(s: &mut Script, of: usize, to: impl IntoIterator<Item = usize>) {
+    s.network.firewalls.extend(to.into_iter().map(|caller| (caller, of, PeerPort::Quorum)));
+    s.expiry.fault_until(s.now + FOR_GOOD * 1000);
+}
+
+#[test]
+fn the_leader_dies_and_nobody_can_dial_the_next() {
+    for (voters, walled, round_trip_ms, within_ms) in [(3, 2..3, 0, 2_000), (5, 3..5, 0, 4_000), (3, 2..3, 100, 6_000)]
+    {
+        let plan = Plan { votes: vec![true; voters], ..calm() };
+        scenario(&plan, "a leader without followers steps back", Invariant(73), |s| {
+            s.let_lead(0)?;
+            s.connect_to(1)?;
+            s.place(1, round_trip_ms, None);
+            walled.clone().for_each(|voter| close_quorum_port(s, voter, 0..voters));
+            s.wait(500)?;
+            s.stop(0);
+            s.within(within_ms, 73, |s| s.write(b"on the same connection"))
+        });
+    }
+}
+
+#[test]
+fn the_only_voter_that_can_lead_has_stepped_back() {
+    for seed in SEEDS {
+        must_hold(play(seed, &calm(), &|s| {
+            let [leader, ahead, behind] = s.roles();
+            s.stop(behind);
+            s.connect_to(leader)?;
+            s.write(b"on two disks")?;
+            s.stop(leader);
+            close_quorum_port(s, ahead, [behind]);
+            s.boot(behind)?;
+            s.wait(60_000 + seed * 5_000)?;
+            s.network.firewalls.clear();
+            s.within(10_000, 73, Script::settle)
+        }));
+    }
+}
+
+#[test]
+fn nobody_can_dial_the_preferred_voter() {
+    scenario(&Plan { preferred: Some(0), ..calm() }, "a successor can be dialled", Invariant(69), |s| {
+        s.let_lead(2)?;
+        close_quorum_port(s, 0, 1..3);
+        s.restart(0)?;
+        let epoch = s.epoch();
+        s.wait(30_000)?;
+        must_be(s.epoch() == epoch, 69, "the leader stays")?;
+        must_be(s.hand_over_to(0).is_err(), 69, "the operator is told")?;
+        s.network.firewalls.clear();
+        s.until_promised(&[69], "the preferred voter leads", |s| s.roles() == [0])
+    });
+}
+
+#[test]
+fn only_the_leader_can_dial_the_preferred_voter() {
+    let plan = Plan { votes: vec![true; 5], preferred: Some(0), ..calm() };
+    scenario(&plan, "a priority steps back", Invariant(73), |s| {
+        s.let_lead(4)?;
+        close_quorum_port(s, 0, 1..4);
+        let reigns = s.ledger.reigns.len();
+        s.wait(90_000)?;
+        must_be(s.ledger.reigns.len() <= reigns + 2, 73, "the hand-over is tried at most twice")?;
+        s.network.firewalls.clear();
+        s.until_promised(&[69], "the preferred voter leads", |s| s.roles() == [0])
+    });
+}
+
+/// The clients beyond the usual two.
+const CROWD: std::ops::Range<usize> = 2..302;
+
+fn connect_crowd(s: &mut Script, timeout_ms: i32) -> Step {
+    let [leader] = s.roles();
+    CROWD.into_iter().try_for_each(|client| s.dial_member(client, leader, timeout_ms))?;
+    s.until("the crowd is connected", |s| s.clients[CROWD].iter().all(|it| it.state == ClientState::Up))
+}
+
+#[test]
+fn a_crowd_expires_behind_a_thin_link() {
+    for (role, observer_masters) in [(2, false), (3, false), (3, true)] {
+        let plan = Plan { client_count: CROWD.end, observer_masters, backlog_bytes_max: Some(1 << 20), ..mastered() };
+        scenario(&plan, "named expiries have a share of the link", Invariant(74), |s| {
+            let far = s.roles::<4>()[role];
+            s.connect_to(far)?;
+            connect_crowd(s, 4_000)?;
+            CROWD.for_each(|client| s.leave(client));
+            s.wait(1_000)?;
+            s.place(far, 20, Some(15));
+            s.until("the sessions expire", |s| s.summary.expired >= CROWD.len() as u64)?;
+            s.within(4_000, 74, |s| s.write(b"behind the expiries"))
+        });
+    }
+}
+
+#[test]
+fn a_busy_crowds_touches_exceed_a_voters_link() {
+    let plan = Plan { client_count: CROWD.end, backlog_bytes_max: Some(1 << 20), ..wide() };
+    scenario(&plan, "relays have a share of the link", Invariant(74), |s| {
+        let [leader, _, far] = s.roles();
+        s.connect_to(far)?;
+        connect_crowd(s, 4_000)?;
+        s.wait(1_000)?;
+        s.place(far, 20, Some(12));
+        let keep_busy = |s: &mut Script, rounds: usize| {
+            (0..rounds).try_for_each(|_| {
+                CROWD.for_each(|client| s.ask(client, vec![Op::Ping]));
+                s.wait(300)
+            })
+        };
+        keep_busy(s, 40)?;
+        s.within(300, 74, |s| s.write(b"waits for no relay"))?;
+        // The far voter's record is old, and must end no session.
+        s.stop(leader);
+        s.wait(2_500)?;
+        must_be(s.summary.expired == 0, 49, "the sessions live")
+    });
+}
+
+fn with_observers(count: usize) -> Plan {
+    Plan { votes: [vec![true; 3], vec![false; count]].concat(), commit_log_count: 5, ..wide() }
+}
+
+#[test]
+fn an_observer_reads_the_journal_more_slowly_than_it_grows() {
+    let plan = Plan { disk_bytes: Some(3 << 20), segment_bytes: 128 << 10, snap_count: 50, ..with_observers(1) };
+    scenario(&plan, "no learner keeps a full disk's journal", Invariant(75), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(500)?;
+        s.stop(3);
+        write_beside(s, leader, 100, 20)?;
+        s.place(3, 20, Some(20));
+        s.boot(3)?;
+        let epoch = s.epoch();
+        write_beside(s, leader, 600, 20)?;
+        must_be(s.epoch() == epoch && s.clients[CLIENT].state == ClientState::Up, 75, "the leader keeps its clients")?;
+        must_be_served(s, 1)?;
+        s.place(3, 20, None);
+        s.settle()
+    });
+}
+
+#[test]
+fn writes_pile_up_for_an_observers_link() {
+    let plan = Plan { backlog_bytes_max: Some(100_000), ..with_observers(1) };
+    scenario(&plan, "a link's queue fits the memory", Invariant(75), |s| {
+        s.place(3, 20, Some(20));
+        write_beside(s, s.roles::<1>()[0], 60, 5)?;
+        s.within(1_000, 75, |s| s.until("the observer is dropped", |s| !s.serves(3)))
+    });
+}
+
+#[test]
+fn two_slow_snapshots_keep_two_old_trees() {
+    let plan = Plan { backlog_bytes_max: Some(100_000), tree_bytes_max: Some(500_000), ..with_observers(2) };
+    scenario(&plan, "old trees fit the memory", Invariant(75), |s| {
+        (3..5).for_each(|observer| s.stop(observer));
+        fill_tree(s)?;
+        for observer in 3..5 {
+            s.place(observer, 20, Some(100));
+            s.boot(observer)?;
+            s.until("the transfer begins", |s| s.members[observer].snapshots_received == 1)?;
+        }
+        write_beside(s, s.roles::<1>()[0], 40, 5)?;
+        s.settle()?;
+        let snapshots = [3, 4].map(|observer| s.members[observer].snapshots_received);
+        must_be(snapshots == [1, 2], 75, "only the later transfer begins again")
+    });
+}

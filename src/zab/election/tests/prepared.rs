@@ -1,0 +1,74 @@
+//! Rules R1 to R3, for all that the other two of three voters can show.
+
+use super::*;
+
+const EPOCH: i64 = 2049;
+const ZXID: i64 = EPOCH << 32 | 7;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Other {
+    Prepared,
+    PreparedUnderEarlierRelease,
+    Empty,
+    /// It has been in an epoch with the same data, and has logged nothing.
+    Idle,
+    Absent,
+    Damaged,
+    /// With a lower epoch than the prepared one, and with a higher one.
+    Production,
+    Written,
+    Follows,
+}
+
+fn prepared(me: i64) -> Harness {
+    let mut server = Harness::new(me, view_of(&[1, 2, 3], &[]));
+    server.election.look_as_prepared(&Durable::of(Zxid(ZXID)), server.now, &mut server.out);
+    server
+}
+
+fn shown_by(id: i64, other: Other) -> Option<Notification> {
+    let (state, zxid, epoch) = match other {
+        Other::Prepared => {
+            let Some(ElectionEffect::Send { bytes, .. }) = prepared(id).out.pop() else { panic!("it is silent") };
+            return Notification::decode(vote::cut(&bytes).unwrap().unwrap().0).ok();
+        }
+        Other::Absent => return None,
+        Other::PreparedUnderEarlierRelease => (Looking, ZXID, EPOCH),
+        Other::Empty => (Looking, -1, 0),
+        Other::Idle => (Looking, ZXID, 9000),
+        Other::Damaged => (Looking, -1, 9000),
+        Other::Production => (Looking, 1 << 32 | 5, 1),
+        Other::Written => (Looking, 9000 << 32 | 5, 9000),
+        Other::Follows => (Following, ZXID, 9000),
+    };
+    Some(notification_of(state, id, zxid, 1, epoch))
+}
+
+#[test]
+fn prepared_data_votes_only_in_a_new_ensemble() {
+    use Other::*;
+    let alike = [Prepared, PreparedUnderEarlierRelease];
+    let unwritten = [Prepared, PreparedUnderEarlierRelease, Empty, Idle];
+    let served = [Production, Written, Follows];
+    let all = [&unwritten[..], &served, &[Absent, Damaged]].concat();
+    for others in all.iter().flat_map(|two| all.iter().map(|three| [*two, *three])) {
+        let mut server = prepared(1);
+        for (id, other) in (2..).zip(others) {
+            shown_by(id, other).into_iter().for_each(|notification| server.receive(id, notification));
+        }
+        let at_once = others.iter().all(|it| unwritten.contains(it));
+        assert_eq!(server.election.has_vote(), at_once, "{others:?}");
+        server.wait(3_000);
+        let later = others.iter().any(|it| alike.contains(it)) && !others.iter().any(|it| served.contains(it));
+        assert_eq!(server.sent().iter().any(|(.., vote)| vote.zxid != Zxid::NONE), at_once || later, "{others:?}");
+    }
+}
+
+#[test]
+fn empty_voters_do_not_take_a_prepared_one_for_empty() {
+    let mut server = Harness::new(1, view_of(&[1, 2, 3], &[]));
+    server.election.look_as_newcomer(server.now, &mut server.out);
+    server.receive(2, shown_by(2, Other::Empty).unwrap());
+    server.receive(3, shown_by(3, Other::Prepared).unwrap());
+    assert!(!server.election.has_vote());
+}
