@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import socket
+import subprocess
 import time
 
 import pytest
@@ -72,6 +73,30 @@ def test_one_snapshot_is_enough_however_much_is_written_meanwhile():
         cluster.settle(120)
         assert "connects again for the rest" in leader.words[before:]
         assert leader.words[before:].count('mode="Snap"') == 1
+
+
+def test_a_leader_that_is_short_of_room_drops_a_slow_observer():
+    cluster = Isolated(THREE, observers=["ringkeeper"], tick=CALM_TICK, settings="commitLogCount=5\nsnapCount=200\n")
+    for voter in cluster.voters:
+        voter.data.mkdir()
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", voter.data], check=True)
+    with cluster, cluster.leader().connect(300_000, patience=120) as client:
+        leader, observer, value = cluster.leader(), cluster[4], os.urandom(100_000)
+        wait_for("the identity", lambda: "agreed=true" in (observer.data / "ringkeeper/identity").read_text(), 30)
+        cluster.settle()
+        observer.stop()
+        for _ in range(140):
+            client.set("/", value)
+        before = len(leader.words)
+        with relay.far(cluster, 20, mbit=1, member=observer):
+            observer.launch()
+            wait_for("the transfer", lambda: "from the journal on disk" in leader.words[before:], 60)
+            for _ in range(1500):
+                client.set("/", value)
+                time.sleep(0.005)
+        assert "short of disk space, and has purged the journal" in leader.words[before:]
+        assert "RK3101" not in leader.words[before:]
+        cluster.settle(120)
 
 
 def test_a_dead_clients_write_is_dropped_though_its_connection_is_not_read():

@@ -59,7 +59,30 @@ pub(super) fn epoch_after_prepared(last: Zxid, now: WallMs) -> Option<Epoch> {
 
 #[cfg(test)]
 mod tests {
+    use ringkeeper_wire::base::{SessionId, Xid};
+    use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+
     use super::*;
+
+    #[test]
+    fn the_prepared_data_of_each_release_is_told_from_data_that_has_served() {
+        let tree_with = |path: &str, zxid| {
+            let mut tree = Tree::new(Default::default());
+            let header = TxnHeader { session: SessionId(1), cxid: Xid(0), zxid, time: WallMs(0) };
+            let set = Txn::SetData { path: path.into(), data: Some(b"x"[..].into()), version: 1 };
+            tree.apply(&header, &set, &mut Default::default()).unwrap();
+            tree
+        };
+        let backup = Zxid(3 << 32 | 9);
+        let by_release_0_3 = Zxid(2051 << 32 | 9);
+        for zxid in [prepared_zxid(backup), by_release_0_3] {
+            assert!(is_prepared(&tree_with("/", backup), zxid));
+            assert!(!is_prepared(&tree_with(path::CONFIG, backup), zxid), "a member has written it");
+        }
+        for zxid in [backup, by_release_0_3] {
+            assert!(!is_prepared(&tree_with("/", zxid), zxid), "a standalone server has written it");
+        }
+    }
 
     #[test]
     fn a_later_restore_begins_higher_whatever_its_backup_and_a_wrong_clock_leaves_room() {

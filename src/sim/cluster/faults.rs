@@ -116,11 +116,11 @@ impl<M: Machine> Cluster<M> {
     }
 
     /// Replaces or damages a disk, if a majority of voters keeps theirs.
-    pub(super) fn fail_disk(&mut self, member: usize) {
+    pub(super) fn fail_disk(&mut self, member: usize) -> Result<(), Failure> {
         let bearable = self.can_spare_disk(member);
         let is_beside_foreign = self.has_foreign_disk() && !self.members[member].file_faults.is_foreign;
         if self.liveness.is_on() || !bearable || is_beside_foreign || !self.members[member].has_started {
-            return;
+            return Ok(());
         }
         self.kill(member);
         // The leader may have transactions that were only on this disk besides its own.
@@ -130,6 +130,7 @@ impl<M: Machine> Cluster<M> {
         }
         let is_damaged = !self.members[member].lost
             && match self.rng.below(10) {
+                0 if M::SPEAKS_ZAB && self.options.sabotage.is_none() => return self.prepare_disk(member),
                 0 | 1 => false,
                 2 => self.damage_disk(member),
                 3 => self.mount_foreign_disk(member),
@@ -138,6 +139,7 @@ impl<M: Machine> Cluster<M> {
         if !is_damaged {
             self.lose_disk(member);
         }
+        Ok(())
     }
 
     /// Blocks some paths between two groups of members, in one or both directions.

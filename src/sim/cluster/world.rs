@@ -399,10 +399,7 @@ impl<M: Machine> Cluster<M> {
         match event {
             WorldEvent::Member { member, life, news } => self.dispatch_to_member(member, life, news),
             WorldEvent::Boot { member } => self.boot(member),
-            WorldEvent::DiskFault { member } => {
-                self.fail_disk(member);
-                Ok(())
-            }
+            WorldEvent::DiskFault { member } => self.fail_disk(member),
             WorldEvent::Called { caller, life, link, goal, port } => self.called(caller, life, link, goal, port),
             WorldEvent::CallFails { caller, life, link } => self.call_fails(caller, life, link),
             WorldEvent::Wire { wire, side, what } => self.at_wire(wire, side, what),
