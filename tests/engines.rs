@@ -102,13 +102,15 @@ fn a_pause_of_the_server_ends_no_session() {
 
 /// Makes the three calls of io_uring fail with `errno`, for this process and what it starts.
 fn refuse_io_uring(errno: i32) -> io::Result<()> {
+    let calls = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
+    calls.into_iter().try_for_each(|call| refuse(call, errno))
+}
+
+fn refuse(call: libc::c_long, errno: i32) -> io::Result<()> {
     let statement = |code: u32, k: u32| sock_filter { code: code as u16, jt: 0, jf: 0, k };
-    // The three have the same neighbouring numbers on every architecture: 425 to 427.
     let mut filter = [
         statement(BPF_LD | BPF_W | BPF_ABS, 0),
-        sock_filter { jt: 3, ..statement(BPF_JMP | BPF_JEQ | BPF_K, libc::SYS_io_uring_setup as u32) },
-        sock_filter { jt: 2, ..statement(BPF_JMP | BPF_JEQ | BPF_K, libc::SYS_io_uring_enter as u32) },
-        sock_filter { jt: 1, ..statement(BPF_JMP | BPF_JEQ | BPF_K, libc::SYS_io_uring_register as u32) },
+        sock_filter { jt: 1, ..statement(BPF_JMP | BPF_JEQ | BPF_K, call as u32) },
         statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ALLOW),
         statement(BPF_RET | BPF_K, libc::SECCOMP_RET_ERRNO | errno as u32),
     ];
@@ -123,8 +125,13 @@ fn refuse_io_uring(errno: i32) -> io::Result<()> {
 
 #[tokio::test]
 async fn a_container_that_forbids_io_uring_is_no_obstacle() {
-    let refusals: [(Limit, &str); 2] =
-        [(|| refuse_io_uring(libc::EPERM), "forbids io_uring"), (|| refuse_io_uring(libc::ENOSYS), "has no io_uring")];
+    let refusals: [(Limit, &str); 5] = [
+        (|| refuse_io_uring(libc::EPERM), "forbids io_uring"),
+        (|| refuse_io_uring(libc::ENOSYS), "has no io_uring"),
+        (|| refuse(libc::SYS_io_uring_enter, libc::EPERM), "forbids io_uring"),
+        (|| refuse(libc::SYS_io_uring_enter, libc::ENOSYS), "has no io_uring"),
+        (|| refuse(libc::SYS_io_uring_register, libc::EPERM), "forbids io_uring"),
+    ];
     for (limit, why) in refusals {
         let server = Server::start_within("refused", "ringkeeper.engine=auto", limit);
         is_served(&server).await;

@@ -154,6 +154,8 @@ impl Ring {
             // SAFETY: the call itself takes no pointer. For the pointers in submitted entries see `push`.
             unsafe { submitter.enter::<()>(submit, wait, flags, None) }
         };
+        // A seccomp profile may refuse this call alone.
+        enter(&ring.submitter(), 0, 0, GETEVENTS)?;
         let knows_no_iowait = enter(&ring.submitter(), 0, 0, GETEVENTS | NO_IOWAIT).is_ok();
         let mut ring = Ring {
             buffers: Buffers::register(&ring.submitter())?,
