@@ -1,10 +1,18 @@
-//! The bytes that a TCP socket has taken and not sent yet.
+//! What only the kernel knows of a TCP socket: its unsent bytes, and whether the other side has closed.
 
 use std::net::TcpStream;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd};
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// SIOCOUTQNSD in `linux/sockios.h`.
 const GET_UNSENT: libc::Ioctl = 0x894b;
+
+/// Whether the other side sends no more, even if bytes are still unread. It may have left, or wait for an answer as `nc`
+/// does: only a send tells which.
+pub fn has_ended(socket: &impl AsFd) -> bool {
+    poll(&mut [PollFd::new(socket, PollFlags::RDHUP)], Some(&Timespec::default())) == Ok(1)
+}
 
 /// 0 if the kernel does not tell.
 pub fn unsent_bytes(stream: &TcpStream) -> u32 {

@@ -1,12 +1,13 @@
 //! The HTTP listeners: connection limits, TLS and idle timeouts.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -20,14 +21,17 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use ringkeeper_auth::tls;
 use ringkeeper_state::mail::metrics::{Counter, Limit};
+use ringkeeper_sys::socket::has_ended;
 use ringkeeper_wire::base::limits;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Sleep, sleep, timeout};
 use tokio_rustls::LazyConfigAcceptor;
 
 use super::{Control, Machines, routes};
+use crate::locked;
 
 /// The certificates for a handshake that begins now.
 pub type Keys = Box<dyn Fn() -> Arc<tls::Context> + Send + Sync>;
@@ -95,6 +99,8 @@ struct Connection {
     from: IpAddr,
     since: Instant,
     is_served: IsServed,
+    /// The task owns it.
+    socket: Weak<Mutex<TcpStream>>,
     task: JoinHandle<io::Result<()>>,
 }
 
@@ -102,6 +108,10 @@ const BEGUN_FIRST: Duration = Duration::from_secs(1);
 const REFUSALS_AT_ONCE: u64 = 4;
 
 impl Connection {
+    fn has_ended(&self) -> bool {
+        self.socket.upgrade().is_none_or(|socket| has_ended(&*locked(&socket)))
+    }
+
     /// Begun work is finished first, or a storm would evict each caller before its answer. But a newcomer still gets the
     /// share of its address, and this host comes before all others.
     fn outranks(&self, newcomer: IpAddr, all: &[IpAddr]) -> bool {
@@ -111,10 +121,33 @@ impl Connection {
     }
 }
 
+/// Which connection of a full port gives way to a newcomer. `None`: the newcomer is refused.
+fn displaced(open: &[Connection], newcomer: IpAddr) -> Option<usize> {
+    let addresses: Vec<IpAddr> = open.iter().map(|it| it.from).collect();
+    let evicted = connection_to_evict(&addresses);
+    // A closed connection holds no place. But it may be `nc` that waits, so a flood does not cost another address its only
+    // one.
+    let is_one_of_several = |at: usize| addresses.iter().filter(|it| **it == addresses[at]).count() > 1;
+    let ended = (0..open.len()).find(|&at| open[at].has_ended() && (at == evicted || is_one_of_several(at)));
+    ended.or_else(|| (!open[evicted].outranks(newcomer, &addresses)).then_some(evicted))
+}
+
+/// Copies a port's count to the metrics, so that no caller waits for the replica because of it.
+async fn count_limit(mut met: watch::Receiver<u64>, machines: Machines) {
+    let mut counted = 0;
+    while met.changed().await.is_ok() {
+        let total = *met.borrow_and_update();
+        machines.note(move |metrics| (counted..total).for_each(|_| metrics.meet(Limit::HttpConnections))).await;
+        counted = total;
+    }
+}
+
 async fn accept(listener: TcpListener, port: Arc<Port>) {
     // Oldest first.
     let mut open: Vec<Connection> = Vec::new();
     let mut refused = 0u64;
+    let limit_met = watch::Sender::new(0);
+    tokio::spawn(count_limit(limit_met.subscribe(), port.machines.clone()));
     loop {
         let Ok((stream, from)) = listener.accept().await else {
             // No descriptor is free, or the caller has gone already.
@@ -123,23 +156,23 @@ async fn accept(listener: TcpListener, port: Arc<Port>) {
         };
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         open.retain(|it| !it.task.is_finished());
-        let displaces = open.len() >= limits::HTTP_CONNECTIONS_MAX;
-        if displaces {
-            let addresses: Vec<IpAddr> = open.iter().map(|it| it.from).collect();
-            let evicted = connection_to_evict(&addresses);
-            if open[evicted].outranks(from.ip(), &addresses) {
+        if open.len() >= limits::HTTP_CONNECTIONS_MAX {
+            limit_met.send_modify(|count| *count += 1);
+            let Some(evicted) = displaced(&open, from.ip()) else {
                 refused += 1;
                 drop(stream);
                 if refused.is_multiple_of(REFUSALS_AT_ONCE) {
                     tokio::task::yield_now().await;
                 }
                 continue;
-            }
+            };
             open.remove(evicted).task.abort();
         }
         let is_served = IsServed::default();
-        let task = tokio::spawn(detect_protocol(stream, from, displaces, is_served.clone(), port.clone()));
-        open.push(Connection { from: from.ip(), since: Instant::now(), is_served, task });
+        let stream = Arc::new(Mutex::new(stream));
+        let socket = Arc::downgrade(&stream);
+        let task = tokio::spawn(detect_protocol(stream, from, is_served.clone(), port.clone()));
+        open.push(Connection { from: from.ip(), since: Instant::now(), is_served, socket, task });
         tokio::task::yield_now().await;
     }
 }
@@ -155,22 +188,20 @@ pub fn connection_to_evict(addresses: &[IpAddr]) -> usize {
 
 /// Detects TLS or plain HTTP, and serves the connection. An error only ends this connection.
 async fn detect_protocol(
-    stream: TcpStream,
+    stream: Arc<Mutex<TcpStream>>,
     address: SocketAddr,
-    displaces: bool,
     is_served: IsServed,
     port: Arc<Port>,
 ) -> io::Result<()> {
-    if displaces {
-        is_served.store(true, Relaxed);
-        port.machines.note(|metrics| metrics.meet(Limit::HttpConnections)).await;
-        is_served.store(false, Relaxed);
-    }
     let mut first = [0];
-    timeout(port.idle, stream.peek(&mut first)).await??;
+    timeout(port.idle, poll_fn(|cx| locked(&stream).poll_peek(cx, &mut ReadBuf::new(&mut first)))).await??;
     let stream = TimedWrites { stream, idle_timeout: port.idle, stalled: None };
     match &port.keys {
         Some(keys) if first[0] == tls::HANDSHAKE || !port.speaks_plain => {
+            // No signature for a caller who cannot finish the handshake.
+            if has_ended(&*locked(&stream.stream)) {
+                return Ok(());
+            }
             let handshake = async {
                 let hello = LazyConfigAcceptor::new(Default::default(), stream).await?;
                 is_served.store(true, Relaxed);
@@ -232,14 +263,14 @@ async fn serve(
 
 /// A socket whose writes fail when the caller has read nothing for too long.
 struct TimedWrites {
-    stream: TcpStream,
+    stream: Arc<Mutex<TcpStream>>,
     idle_timeout: Duration,
     stalled: Option<Pin<Box<Sleep>>>,
 }
 
 impl AsyncRead for TimedWrites {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, into)
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *locked(&self.stream)).poll_read(cx, into)
     }
 }
 
@@ -254,7 +285,7 @@ impl AsyncWrite for TimedWrites {
         pieces: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let TimedWrites { stream, idle_timeout, stalled } = &mut *self;
-        let written = Pin::new(stream).poll_write_vectored(cx, pieces);
+        let written = Pin::new(&mut *locked(stream)).poll_write_vectored(cx, pieces);
         if written.is_ready() {
             *stalled = None;
             return written;
@@ -270,11 +301,11 @@ impl AsyncWrite for TimedWrites {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *locked(&self.stream)).poll_flush(cx)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut *locked(&self.stream)).poll_shutdown(cx)
     }
 }
