@@ -1,6 +1,9 @@
 //! The health page: readiness, the conditions of the alerts as far as one member and one hour show them, and the
 //! warnings of `check-config`. Each finding comes with advice.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use axum::Json;
 use ringkeeper_config::{EffectiveSetting, NoticeLevel};
 use ringkeeper_state::mail::metrics::Counter;
@@ -40,6 +43,8 @@ struct Observations<'a> {
     ensemble: &'a Ensemble,
     /// The last hour.
     points: &'a [Point],
+    /// Some of the addresses that were refused in the last minute, and why.
+    refusals: &'a [(IpAddr, String)],
 }
 
 /// Whether it is wrong, and what was found. `None`: it does not apply here, or is not known yet.
@@ -62,7 +67,7 @@ const CHECKS: &[Check] = &[
     ("Full tree", Level::Bad, full_tree, "RingkeeperTreeIsFull", "Delete znodes, or raise ringkeeper.treeMemoryMb."),
     ("Sessions", Level::Warning, sessions, "RingkeeperSessionsExpiring", "Look for pauses of the clients, and at their network."),
     ("Connection storm", Level::Warning, storm, "RingkeeperConnectionStorm", "Restart no member. The storm ends by itself."),
-    ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "A storm (RK4025 in the log) ends by itself. Otherwise raise the limit of open files, or the connection throttle."),
+    ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "Look for a client that leaks connections, or raise that limit. A storm (RK4025 in the log) ends by itself."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
     ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Restart no member. Correct the key store or the trust store."),
@@ -161,12 +166,19 @@ fn sessions(observed: &Observations<'_>) -> Verdict {
 fn storm(observed: &Observations<'_>) -> Verdict {
     Some((
         true,
-        format!("{} TLS handshakes were refused in the last minute", observed.refused(0).filter(|count| *count >= 10)?),
+        format!(
+            "{} TLS handshakes were refused or abandoned in the last minute",
+            observed.refused(0).filter(|count| *count >= 10)?
+        ),
     ))
 }
 
 fn refusals(observed: &Observations<'_>) -> Verdict {
-    Some((true, format!("{} in the last minute", observed.refused(1)?)))
+    const NAMED_MAX: usize = 4;
+    let mut details = vec![format!("{} in the last minute", observed.refused(1)?)];
+    let by_address = BTreeMap::from_iter(observed.refusals.iter().cloned());
+    details.extend(by_address.iter().take(NAMED_MAX).map(|(address, reason)| format!("from {address}: {reason}")));
+    Some((true, details.join("; ")))
 }
 
 fn memory(observed: &Observations<'_>) -> Verdict {
@@ -231,9 +243,14 @@ async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
     let report =
         console.state.report.get((), async { Ok(control.machines.survey(SurveyKind::Metrics).await?) }).await?;
     let usages = control.limit_usages().await?;
+    let refusals = control.machines.shards(|shard, now, _| shard.refused_within(60_000, now)).await?.concat();
     let mut points = locked(&console.state.samples.points);
-    let mut findings =
-        findings(&Observations { report: &report, ensemble: &ensemble, points: points.make_contiguous() });
+    let mut findings = findings(&Observations {
+        report: &report,
+        ensemble: &ensemble,
+        points: points.make_contiguous(),
+        refusals: &refusals,
+    });
     findings.extend(znode_limits(user, &usages));
     let warning = |detail| Finding {
         level: Level::Warning,
@@ -363,7 +380,12 @@ mod tests {
             ];
             Arc::make_mut(&mut report.replica.host).gauges.extend(gauges);
             let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: None };
-            let found = findings(&Observations { report: &ensemble.report, ensemble: &ensemble, points: &points });
+            let found = findings(&Observations {
+                report: &ensemble.report,
+                ensemble: &ensemble,
+                points: &points,
+                refusals: &[],
+            });
             found.iter().filter(|it| it.level == Level::Bad).map(|it| it.title).collect::<Vec<_>>()
         };
         assert_eq!(bad([1.0, 900.0, 900.0, 900.0], 99_900, 1), ["Slow disk", "Full tree"]);
@@ -385,7 +407,12 @@ mod tests {
                 .gauges
                 .extend([("tree_memory", 94 - days), ("tree_memory_limit", 100)]);
             let ensemble = Ensemble { report: Arc::new(report), members: Vec::new(), clocks_apart_ms: Some(apart_ms) };
-            let found = findings(&Observations { report: &ensemble.report, ensemble: &ensemble, points: &points });
+            let found = findings(&Observations {
+                report: &ensemble.report,
+                ensemble: &ensemble,
+                points: &points,
+                refusals: &[],
+            });
             found.iter().filter(|it| it.level != Level::Good).map(|it| it.title).collect::<Vec<_>>()
         };
         assert!(wrong(970, 100.0, 10, 14, 2000).is_empty());

@@ -7,6 +7,7 @@ use ringkeeper_wire::codec::frame::LENGTH_BYTES;
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::console::ChangeInfo;
+use super::refusals::Refusals;
 use super::serve::RequestMeta;
 use super::slow::SlowReplies;
 
@@ -27,6 +28,7 @@ pub(super) struct ShardStats {
     pub response_sizes: Sizes,
     /// How many certificates were refused and TLS handshakes failed.
     pub auth_failed: u64,
+    pub refusals: Refusals,
     pub slow_replies: SlowReplies,
     /// Samples for the console.
     pub changes: Vec<ChangeInfo>,

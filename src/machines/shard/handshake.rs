@@ -91,7 +91,9 @@ impl HandshakeHandler<'_> {
         let (is_admitted, deficit) = self.gate.bucket.admit(renews, now.mono);
         self.counters.metrics.add(Basic::ConnectionTokenDeficit, deficit);
         if !is_admitted {
-            self.counters.metrics.count(Counter::ConnectionRejected);
+            if let Some(c) = self.clients.conns.get(conn) {
+                self.counters.count_refusal(c.peer.ip(), "connection throttle", now);
+            }
             return self.clients.close_for_fault(conn, "connection throttle", now, out);
         }
         self.counters.metrics.count(Counter::ConnectionRequestCount);

@@ -52,6 +52,7 @@ mod pages;
 mod queue;
 mod read_ahead;
 mod reading;
+mod refusals;
 mod replies;
 mod report;
 mod sasl;
@@ -165,6 +166,13 @@ impl Shard {
     /// accept has no effects yet; `_out` is a part of the released signature.
     pub fn on_accept(&mut self, peer: SocketAddr, now: Now, _out: &mut Effects) -> ConnId {
         self.clients.conns.open(peer, now)
+    }
+
+    /// The driver has had no time for a new connection yet. That does not count as the client's silence.
+    pub fn on_kept_waiting(&mut self, conn: ConnId, now: Now) {
+        if let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.phase == Phase::Accepted) {
+            c.last_active = now.mono;
+        }
     }
 
     /// Bytes have arrived, in pieces of any size. Bytes that cannot be served yet are kept; see [`Shard::wants_input`].

@@ -3,23 +3,31 @@
 //!
 //! With a listening socket for each core (SO_REUSEPORT) the kernel would choose by a hash. With ten clients some cores
 //! might get none.
+//!
+//! A closed connection holds no place. But only its shard learns of the close, so nobody is refused at a limit before
+//! every shard has looked at its sockets again ([`Acceptor::is_certain`]).
 
 use std::collections::VecDeque;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ringkeeper_auth::tls::HANDSHAKE;
 use ringkeeper_config::Config;
 use ringkeeper_machines::shard;
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_sys::socket::has_ended;
 use ringkeeper_wire::base::{Instant, Now, limits};
 use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::sockets;
 use crate::executor::engine::{Interest, Poller, Timer};
+use crate::executor::machines::ShardMachine;
 use crate::executor::mailbox::Route;
 use crate::peers::Rebound;
 
@@ -107,6 +115,37 @@ pub struct Arrival {
     pub is_spare: bool,
 }
 
+impl Arrival {
+    /// Whether the client has closed its side without anything that could be answered.
+    fn is_abandoned(&self) -> bool {
+        if !has_ended(&self.stream) {
+            return false;
+        }
+        let mut first = [0];
+        match recv(&self.stream, &mut first, RecvFlags::PEEK | RecvFlags::DONTWAIT) {
+            Ok((1, _)) => first == [HANDSHAKE] && self.tls_mode != TlsMode::Plain,
+            _ => true,
+        }
+    }
+}
+
+/// A shard's share of the connections.
+#[derive(Default)]
+pub struct Load {
+    pub connections: AtomicUsize,
+    /// The shard has seen each close before this `Instant`.
+    pub seen_until: AtomicU64,
+    /// A client that has closed only its side can keep its socket by not reading. Beyond so many, they keep their places.
+    pub placeless_max: usize,
+}
+
+impl Load {
+    pub fn new(descriptors: u64, shards: usize) -> Load {
+        let placeless_max = PLACELESS_MAX.min(descriptors as usize / 8).div_ceil(shards);
+        Load { placeless_max, ..Load::default() }
+    }
+}
+
 /// How a new connection reaches its shard.
 pub type ShardRoute = Route<Arrival>;
 
@@ -116,7 +155,7 @@ pub struct Acceptor {
     /// A new list of servers may give the port that is not for TLS alone another address.
     rebound: Rebound<ClientListener>,
     routes: Vec<ShardRoute>,
-    loads: Vec<Arc<AtomicUsize>>,
+    loads: Vec<Arc<Load>>,
     admission: Arc<dyn Admission>,
     /// The shard that gets the next connection if several have the fewest.
     next: usize,
@@ -127,6 +166,15 @@ pub struct Acceptor {
     pending: bool,
     /// When the last turn began, if it has left connections waiting.
     behind_since: Option<Instant>,
+    /// Connections that have met a limit of `admission`, and when. Oldest first.
+    undecided: Vec<(Arrival, Instant)>,
+    last_retry: Instant,
+    /// Since when connections are left in the kernel's queue for lack of descriptors.
+    short_since: Option<Instant>,
+    /// Until then, that lack is taken as certain.
+    full_until: Instant,
+    /// When the closed connections that got in after a wait will have had their answers.
+    answered_at: Instant,
     /// The hosts that have last got spare descriptors, the newest first.
     spared: VecDeque<(IpAddr, Instant)>,
     last_warning: Option<Instant>,
@@ -145,9 +193,21 @@ const ACCEPTS_PER_TURN_MAX: usize = 256;
 const SPARE_DESCRIPTORS: usize = 32;
 const SPARES_PER_SECOND: usize = 8;
 const RAISE_LIMIT: &str = "raise the limit of open files (ulimit -n, LimitNOFILE=)";
+pub const NO_DESCRIPTORS: &str = "no file descriptor is free";
 
-/// The pause when there are no more file descriptors, in milliseconds (RT-85).
-const EXHAUSTED_PAUSE_MS: u64 = 10;
+/// For all shards together.
+const PLACELESS_MAX: usize = 256;
+/// As many as the default listen backlog has. Any more are refused at once.
+const UNDECIDED_MAX: usize = 1024;
+/// A four-letter word may wait so long for its survey.
+const ANSWER_MS: u64 = 100;
+/// A stream of closed connections postpones a refusal by no more than this.
+const POSTPONED_MS_MAX: u64 = 2_000;
+/// A server without descriptors refuses at once while clients come at shorter intervals.
+const FULL_MS: u64 = 250;
+
+/// The pause at a limit, and when there are no more file descriptors, in milliseconds (RT-85).
+const PAUSE_MS: u64 = 10;
 
 /// The least time between two log lines about refused connections, in milliseconds.
 const WARNING_INTERVAL_MS: u64 = 1_000;
@@ -183,7 +243,7 @@ impl Acceptor {
     pub fn new(
         (listeners, rebound): (Vec<ClientListener>, Rebound<ClientListener>),
         routes: Vec<ShardRoute>,
-        loads: Vec<Arc<AtomicUsize>>,
+        loads: Vec<Arc<Load>>,
         admission: Arc<dyn Admission>,
         descriptors: u64,
     ) -> io::Result<Acceptor> {
@@ -200,6 +260,11 @@ impl Acceptor {
             retry,
             pending: true,
             behind_since: None,
+            undecided: Vec::new(),
+            last_retry: Instant::default(),
+            short_since: None,
+            full_until: Instant::default(),
+            answered_at: Instant::default(),
             spared: VecDeque::new(),
             last_warning: None,
             left_out: 0,
@@ -245,9 +310,15 @@ impl Acceptor {
 
     /// Accepts waiting connections. Those for this executor's shard go to `local`; [`Acceptor::send_to_shards`] sends
     /// the others. Returns whether there were any.
-    pub fn turn(&mut self, now: Now, local: &mut Vec<Arrival>) -> bool {
+    pub fn turn(&mut self, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) -> bool {
         if !std::mem::take(&mut self.pending) {
             return false;
+        }
+        if now.mono.millis_since(self.last_retry) >= PAUSE_MS {
+            self.last_retry = now.mono;
+            for (arrival, since) in std::mem::take(&mut self.undecided) {
+                self.admit(arrival, since, machine, now, local);
+            }
         }
         let due = self.behind_since.take().map_or(0, |since| now.mono.micros_since(since) / ACCEPT_MICROS);
         let (mut has_accepted, most) = (false, (due as usize).clamp(ACCEPTS_PER_TURN, ACCEPTS_PER_TURN_MAX));
@@ -255,12 +326,16 @@ impl Acceptor {
         for index in 0..self.listeners.len() {
             let mut accepted = 0;
             while accepted < most {
+                if self.awaits_descriptors(now.mono) {
+                    self.pause();
+                    return has_accepted || accepted > 0;
+                }
                 match self.listeners[index].0.accept() {
                     Ok((stream, mut peer)) => {
                         peer.set_ip(peer.ip().to_canonical());
                         accepted += 1;
                         let tls_mode = self.listeners[index].1;
-                        self.assign(Arrival { stream, peer, tls_mode, is_spare: false }, now, local);
+                        self.assign(Arrival { stream, peer, tls_mode, is_spare: false }, machine, now, local);
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                     Err(error) => {
@@ -274,6 +349,12 @@ impl Acceptor {
                 (self.pending, self.behind_since) = (true, Some(now.mono));
             }
         }
+        if !self.pending {
+            self.short_since = None;
+        }
+        if !self.undecided.is_empty() {
+            self.pause();
+        }
         has_accepted
     }
 
@@ -282,10 +363,38 @@ impl Acceptor {
         self.routes.iter_mut().map(|route| if let Route::Remote(outbox) = route { outbox.send() } else { 0 }).sum()
     }
 
-    fn assign(&mut self, mut arrival: Arrival, now: Now, local: &mut Vec<Arrival>) {
+    /// Whether a limit that was met at `since`, and still is, cannot be due to closed connections.
+    fn is_certain(&self, since: Instant) -> bool {
+        let since = self.answered_at.clamp(since, since.plus_ms(POSTPONED_MS_MAX));
+        self.loads.iter().all(|load| load.seen_until.load(Relaxed) > since.0)
+    }
+
+    /// How many descriptors are free, and how many of the last ones are spare.
+    fn descriptors(&self) -> (usize, usize) {
+        let admitted: usize = self.loads.iter().map(|load| load.connections.load(Relaxed)).sum();
+        (self.capacity.saturating_sub(admitted + self.undecided.len()), SPARE_DESCRIPTORS.min(self.capacity / 8))
+    }
+
+    /// Whether descriptors are short, and closed connections may be about to free some.
+    fn awaits_descriptors(&mut self, now: Instant) -> bool {
+        let (free, spare) = self.descriptors();
+        if free > spare {
+            return false;
+        }
+        let since = *self.short_since.get_or_insert(now);
+        if now >= self.full_until && !self.is_certain(since) {
+            return true;
+        }
+        self.full_until = now.plus_ms(FULL_MS);
+        false
+    }
+
+    fn assign(&mut self, mut arrival: Arrival, machine: &mut impl ShardMachine, now: Now, local: &mut Vec<Arrival>) {
+        if arrival.is_abandoned() {
+            return machine.count(Counter::ConnectionDropCount);
+        }
         let peer = arrival.peer;
-        let free = self.capacity.saturating_sub(self.loads.iter().map(|load| load.load(Relaxed)).sum());
-        let spare = SPARE_DESCRIPTORS.min(self.capacity / 8);
+        let (free, spare) = self.descriptors();
         arrival.is_spare = free <= spare;
         if arrival.is_spare {
             self.warn_throttled(now, "RK4002", || {
@@ -293,17 +402,40 @@ impl Acceptor {
             });
             let had = self.spared.iter().filter(|(ip, at)| *ip == peer.ip() && now.mono.millis_since(*at) < 1_000);
             if free == 0 || !peer.ip().is_loopback() && (free <= spare / 2 || had.count() >= SPARES_PER_SECOND) {
-                return;
+                return machine.on_refused(peer.ip(), NO_DESCRIPTORS, now);
             }
             self.spared.push_front((peer.ip(), now.mono));
             self.spared.truncate(SPARE_DESCRIPTORS * SPARES_PER_SECOND);
         }
+        self.admit(arrival, now.mono, machine, now, local);
+    }
+
+    /// Gives a connection that was accepted at `since` to a shard, refuses it, or leaves it undecided.
+    fn admit(
+        &mut self,
+        arrival: Arrival,
+        since: Instant,
+        machine: &mut impl ShardMachine,
+        now: Now,
+        local: &mut Vec<Arrival>,
+    ) {
+        let peer = arrival.peer;
         if let Err(Refusal(reason)) = self.admission.admit(peer.ip()) {
+            // The undecided leave half of the descriptors to other addresses.
+            let (free, spare) = self.descriptors();
+            if self.undecided.len() < UNDECIDED_MAX.min(free.saturating_sub(spare)) && !self.is_certain(since) {
+                return self.undecided.push((arrival, since));
+            }
+            machine.on_refused(peer.ip(), &reason, now);
             sockets::abort(&arrival.stream);
             return self.warn_throttled(now, "RK4001", || format!("refused a connection from {peer}: {reason}"));
         }
+        let has_waited = since < now.mono || self.short_since.is_some();
+        if has_waited && !arrival.is_spare && has_ended(&arrival.stream) {
+            self.answered_at = now.mono.plus_ms(ANSWER_MS);
+        }
         let shard = self.least_loaded();
-        self.loads[shard].fetch_add(1, Relaxed);
+        self.loads[shard].connections.fetch_add(1, Relaxed);
         self.next = (shard + 1) % self.routes.len();
         match &mut self.routes[shard] {
             Route::Local => local.push(arrival),
@@ -315,7 +447,7 @@ impl Acceptor {
     fn least_loaded(&self) -> usize {
         let count = self.routes.len();
         let turn = (0..count).map(|step| (self.next + step) % count);
-        turn.min_by_key(|&shard| self.loads[shard].load(Relaxed)).expect("a server has a shard")
+        turn.min_by_key(|&shard| self.loads[shard].connections.load(Relaxed)).expect("a server has a shard")
     }
 
     fn on_accept_error(&mut self, error: &io::Error, now: Now) {
@@ -330,7 +462,7 @@ impl Acceptor {
     }
 
     fn pause(&self) {
-        self.retry.fire_after(Duration::from_millis(EXHAUSTED_PAUSE_MS));
+        self.retry.fire_after(Duration::from_millis(PAUSE_MS));
     }
 
     fn warn_throttled(&mut self, now: Now, code: &str, what: impl FnOnce() -> String) {

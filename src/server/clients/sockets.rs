@@ -14,13 +14,12 @@ mod held;
 mod lent;
 mod tls;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, Shutdown, TcpStream};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -29,14 +28,13 @@ pub use handshakes::HandshakeRules;
 use handshakes::Handshakes;
 use held::Held;
 use ringkeeper_machines::shard::{Close, Effects, SecureNews};
-use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::socket::unsent_bytes;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
 use socket2::SockRef;
 use tls::{StreamState, TlsState};
 
-use super::accept::{Admission, Arrival, TlsMode};
+use super::accept::{Admission, Arrival, Load, NO_DESCRIPTORS, TlsMode};
 use crate::clients::keyring::Keyring;
 use crate::executor::engine::{Engine, Outgoing, Ready, Received, Sent, send_from};
 use crate::executor::machines::ShardMachine;
@@ -60,8 +58,10 @@ pub struct ClientSockets {
     /// The output of all lingering connections, in bytes.
     lingering_bytes: usize,
     admission: Arc<dyn Admission>,
-    /// The number of this shard's connections. The acceptor reads it to distribute new ones.
-    load: Arc<AtomicUsize>,
+    /// Sockets whose clients have closed their side, and whose places `admission` has got back.
+    placeless: BTreeSet<RawFd>,
+    load: Arc<Load>,
+    last_tick: Instant,
     /// Empty between two calls of `flush`; kept for its capacity.
     spare: Effects,
     /// Filled only while `flush` sends; kept for its capacity.
@@ -122,7 +122,7 @@ impl Conn {
     ) -> StreamState {
         if self.stage == Stage::Spare {
             if !bytes[0].is_ascii_alphabetic() {
-                machine.count(Counter::ConnectionRejected);
+                machine.on_refused(self.peer, NO_DESCRIPTORS, now);
                 return StreamState::Ended;
             }
             self.stage = if bytes.len() < 4 { Stage::Spare } else { Stage::Admitted };
@@ -186,7 +186,7 @@ const _: () = assert!(size_of::<Option<Conn>>() <= 64);
 impl ClientSockets {
     pub fn new(
         admission: Arc<dyn Admission>,
-        load: Arc<AtomicUsize>,
+        load: Arc<Load>,
         keyring: Option<Arc<Keyring>>,
     ) -> io::Result<ClientSockets> {
         Ok(ClientSockets {
@@ -200,7 +200,9 @@ impl ClientSockets {
             lingering: BTreeMap::new(),
             lingering_bytes: 0,
             admission,
+            placeless: BTreeSet::new(),
             load,
+            last_tick: Instant::default(),
             spare: Effects::default(),
             outgoing: Vec::new(),
             handshakes: Handshakes::new(keyring),
@@ -210,7 +212,7 @@ impl ClientSockets {
 
     /// The connections that this shard has been given.
     pub fn count(&self) -> usize {
-        self.load.load(Relaxed)
+        self.load.connections.load(Relaxed)
     }
 
     /// Takes in a connection that has been admitted and counted.
@@ -261,6 +263,7 @@ impl ClientSockets {
         }
         if let Err(error) = registered {
             tracing::warn!(code = "RK4002", %peer, %error, "cannot accept a connection: its socket cannot be polled");
+            machine.on_refused(peer.ip(), "its socket cannot be polled", now);
             self.hang_up(id, engine, machine, out);
         } else if is_refused {
             self.hang_up(id, engine, machine, out);
@@ -281,8 +284,23 @@ impl ClientSockets {
                 conn.readable = true;
                 self.enqueue(id);
             }
+            if ready.ended {
+                self.vacate(id);
+            }
         } else if ready.writable {
             self.send_lingering(ready.token);
+        }
+    }
+
+    /// Gives back the places of a connection that its client has closed. Its last requests may still take long.
+    #[cold]
+    fn vacate(&mut self, id: ConnId) {
+        let Some(conn) = get(&mut self.conns, id) else { return };
+        if let Some(secure) = &mut conn.secure {
+            secure.permit = None;
+        }
+        if self.placeless.len() < self.load.placeless_max && self.placeless.insert(conn.stream.as_raw_fd()) {
+            self.admission.release(conn.peer);
         }
     }
 
@@ -579,30 +597,29 @@ impl ClientSockets {
         Some(conn)
     }
 
-    /// Refuses the connections that have waited too long for a handshake, or on a spare descriptor.
-    pub fn refuse_overdue(
+    /// Looks after those that wait for a handshake, and refuses those that ask nothing on a spare descriptor.
+    pub fn check_newcomers(
         &mut self,
         engine: &mut Engine,
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
     ) {
-        self.handshakes.on_tick(now.mono);
+        self.handshakes.on_tick(&mut self.conns, machine, now);
         while let Some((id, _)) = self.probes.pop_front_if(|(_, until)| *until <= now.mono) {
-            if self.get(id).is_some_and(|conn| conn.stage == Stage::Spare) {
-                self.refuse(id, engine, machine, out);
+            if let Some(conn) = self.get(id).filter(|conn| conn.stage == Stage::Spare) {
+                machine.on_refused(conn.peer, NO_DESCRIPTORS, now);
+                abort(&conn.stream);
+                self.hang_up(id, engine, machine, out);
             }
         }
     }
 
-    /// A reset leaves nothing behind in the kernel.
-    fn refuse(&mut self, id: ConnId, engine: &mut Engine, machine: &mut impl ShardMachine, out: &mut Effects) {
-        self.get(id).inspect(|conn| abort(&conn.stream));
-        self.hang_up(id, engine, machine, out);
-    }
-
     /// Resets closed connections whose clients have not read their last replies in time.
     pub fn on_tick(&mut self, now: Now) {
+        // Not `now`: the poller has not been asked about this turn's arrivals.
+        self.load.seen_until.store(self.last_tick.0, Relaxed);
+        self.last_tick = now.mono;
         std::mem::take(&mut self.ended_unread).into_iter().for_each(|id| self.enqueue(id));
         // The poller does not report that the kernel has sent the last byte.
         let in_kernel = self.lingering.iter().filter(|(_, conn)| conn.sent == conn.output.len());
@@ -647,17 +664,19 @@ impl ClientSockets {
         self.conns[id.slot as usize].take()
     }
 
-    fn reset(&self, stream: TcpStream, peer: IpAddr) {
+    fn reset(&mut self, stream: TcpStream, peer: IpAddr) {
         abort(&stream);
         self.release(stream, peer);
     }
 
     /// Closes the socket, which also removes it from the poller. Only now another client may come. Otherwise a client
     /// could cause any number of closed connections with output.
-    fn release(&self, stream: TcpStream, peer: IpAddr) {
+    fn release(&mut self, stream: TcpStream, peer: IpAddr) {
+        if !self.placeless.remove(&stream.as_raw_fd()) {
+            self.admission.release(peer);
+        }
         drop(stream);
-        self.admission.release(peer);
-        self.load.fetch_sub(1, Relaxed);
+        self.load.connections.fetch_sub(1, Relaxed);
     }
 
     fn get(&mut self, id: ConnId) -> Option<&mut Conn> {

@@ -1,8 +1,8 @@
 //! The order in which costly work begins for clients that give up and come again. Pure.
 //!
 //! Oldest first is fair while the wait is short. Once it nears the clients' patience, all work would go to clients that
-//! are about to leave. So under overload the newest goes first, and the old are refused (adaptive LIFO, with CoDel's two
-//! timeouts). Sources take turns, so that one address cannot starve the others.
+//! are about to leave. So under overload the newest goes first (adaptive LIFO), and the old wait for as long as they
+//! like. Sources take turns, so that one address cannot starve the others.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,10 +10,10 @@ use ringkeeper_wire::base::Instant;
 
 /// A room that has not been empty for so long is overloaded.
 const OVERLOAD_MS: u64 = 100;
-/// A burst that can be worked off in this time is not refused.
-const BURST_MS: u64 = 2_000;
-/// The longest wait after that.
-const WAIT_MS_MAX: u64 = 500;
+/// After so long, it is more than a burst.
+const STORM_MS: u64 = 2_000;
+/// A source without clients counts as new again so long after its last arrival.
+const SOURCE_KEPT_MS: u64 = 500;
 
 pub struct WaitingRoom<Source, Client> {
     /// Oldest first. A source stays for a while after its last client, or it would always count as new.
@@ -26,7 +26,7 @@ pub struct WaitingRoom<Source, Client> {
 }
 
 struct Queue<Client> {
-    clients: VecDeque<(Instant, Client)>,
+    clients: VecDeque<Client>,
     last_arrival: Instant,
 }
 
@@ -39,6 +39,18 @@ impl<Source: Ord + Copy, Client> WaitingRoom<Source, Client> {
         self.count == 0
     }
 
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    pub fn is_overloaded(&self, now: Instant) -> bool {
+        !self.is_empty() && now.millis_since(self.since) > OVERLOAD_MS
+    }
+
+    pub fn has_storm(&self, now: Instant) -> bool {
+        !self.is_empty() && now.millis_since(self.since) > STORM_MS
+    }
+
     pub fn enter(&mut self, source: Source, client: Client, now: Instant) {
         if self.is_empty() {
             self.since = now;
@@ -47,18 +59,18 @@ impl<Source: Ord + Copy, Client> WaitingRoom<Source, Client> {
             self.turns.insert(if now.millis_since(self.since) > OVERLOAD_MS { 0 } else { self.turns.len() }, source);
             Queue { clients: VecDeque::new(), last_arrival: now }
         });
-        queue.clients.push_back((now, client));
+        queue.clients.push_back(client);
         queue.last_arrival = now;
         self.count += 1;
     }
 
     /// The client whose work begins now.
     pub fn next(&mut self, now: Instant) -> Option<Client> {
-        let is_overloaded = now.millis_since(self.since) > OVERLOAD_MS;
+        let is_overloaded = self.is_overloaded(now);
         loop {
             let source = self.turns.pop_front()?;
             let clients = &mut self.queues.get_mut(&source).expect("it has a turn").clients;
-            if let Some((_, client)) = if is_overloaded { clients.pop_back() } else { clients.pop_front() } {
+            if let Some(client) = if is_overloaded { clients.pop_back() } else { clients.pop_front() } {
                 self.turns.push_back(source);
                 self.count -= 1;
                 return Some(client);
@@ -67,20 +79,15 @@ impl<Source: Ord + Copy, Client> WaitingRoom<Source, Client> {
         }
     }
 
-    /// Takes out the clients that have waited too long.
-    pub fn overdue(&mut self, now: Instant) -> Vec<Client> {
-        let mut overdue = Vec::new();
-        if now.millis_since(self.since) > BURST_MS {
-            let is_old = |at: Instant| now.millis_since(at) > WAIT_MS_MAX;
-            self.queues.retain(|_, Queue { clients, last_arrival }| {
-                overdue
-                    .extend(clients.drain(..clients.partition_point(|(at, _)| is_old(*at))).map(|(_, client)| client));
-                !is_old(*last_arrival)
-            });
-            self.turns.retain(|source| self.queues.contains_key(source));
-            self.count -= overdue.len();
-        }
-        overdue
+    /// Forgets the clients that have left. Under overload their turn might never come.
+    pub fn retain(&mut self, now: Instant, mut is_there: impl FnMut(&Client) -> bool) {
+        self.count = 0;
+        self.queues.retain(|_, Queue { clients, last_arrival }| {
+            clients.retain(&mut is_there);
+            self.count += clients.len();
+            !clients.is_empty() || now.millis_since(*last_arrival) <= SOURCE_KEPT_MS
+        });
+        self.turns.retain(|source| self.queues.contains_key(source));
     }
 }
 
@@ -92,8 +99,8 @@ mod tests {
 
     const WORK_MS: u64 = 4;
 
-    /// A fleet whose work takes ten times its patience. Returns the share of that time which was useful. The server does
-    /// not learn that a client has left.
+    /// A fleet whose work takes ten times its patience. Returns the share of that time which was useful. The room
+    /// learns at each tick who has left; the single queue never does.
     fn useful_share(seed: u64, is_oldest_first: bool) -> f64 {
         let mut rng = SplitMix64(seed);
         let (patience_ms, sources) = (800 + rng.below(3_000), 1 << rng.below(15));
@@ -111,9 +118,9 @@ mod tests {
                     room.enter(client % sources, (began, again), at(now))
                 }
             }
-            for (began, again) in if now % 48 == 0 { room.overdue(at(now)) } else { Vec::new() } {
-                assert!(now - began <= BURST_MS + 100, "seed {seed}: a wait of {} ms", now - began);
-                attempts.remove(&again).then(|| attempts.insert((now + rng.below(1_000), again.1)));
+            if now % 48 == 0 {
+                room.retain(at(now), |(began, _)| now < began + patience_ms);
+                assert!(room.len() as u64 <= fleet, "seed {seed}");
             }
             let next = room.next(at(now)).or(line.pop_front());
             served += u64::from(
@@ -145,10 +152,12 @@ mod tests {
     }
 
     #[test]
-    fn a_short_burst_is_served_in_order_and_whole() {
+    fn a_burst_is_served_whole_however_long_it_takes() {
         let mut room = WaitingRoom::new();
         (0..3).for_each(|client| room.enter((), client, Instant(0)));
         assert_eq!(room.next(Instant(0).plus_ms(OVERLOAD_MS)), Some(0));
-        assert_eq!([0, 1].map(|ms| room.overdue(Instant(0).plus_ms(BURST_MS + ms))), [vec![], vec![1, 2]]);
+        let late = Instant(0).plus_ms(3_600_000);
+        room.retain(late, |_| true);
+        assert_eq!([(); 3].map(|()| room.next(late)), [Some(2), Some(1), None]);
     }
 }

@@ -261,7 +261,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             if phase > Phase::Starting
                 && let Some(acceptor) = &mut shard.acceptor
             {
-                busy |= acceptor.turn(now, &mut self.arrived);
+                busy |= acceptor.turn(&mut shard.machine, now, &mut self.arrived);
             }
             if let Some(arrivals) = &mut shard.arrivals {
                 self.arrived.extend(arrivals.drain());
@@ -401,7 +401,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             self.shard_tick_due = false;
             self.engine.on_tick();
             shard.sockets.on_tick(now);
-            shard.sockets.refuse_overdue(&mut self.engine, &mut shard.machine, now, &mut self.shard_out);
+            shard.sockets.check_newcomers(&mut self.engine, &mut shard.machine, now, &mut self.shard_out);
             shard.sockets.check_backlogs(&mut shard.machine, now, &mut self.shard_out);
             shard.acceptor.iter_mut().for_each(|acceptor| acceptor.take_rebound(&self.engine.poller, ACCEPT));
             shard.machine.on_tick(now, &mut self.shard_out);

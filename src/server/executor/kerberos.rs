@@ -32,8 +32,8 @@ pub fn start<Key: Ord + Copy + Send + 'static>(side: Side, executor: Arc<Wake>) 
 fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)>, news: &News<(Key, TicketNews)>) {
     let mut logins: BTreeMap<Key, Login> = BTreeMap::new();
     let mut waiting: BTreeMap<Key, VecDeque<TicketOrder>> = BTreeMap::new();
-    // Begun logins go first. Overdue ones go last, and are not refused: a client would take that for a wrong ticket.
-    let (mut begun, mut room, mut late) = (VecDeque::new(), WaitingRoom::new(), VecDeque::new());
+    // Begun logins go first.
+    let (mut begun, mut room) = (VecDeque::new(), WaitingRoom::new());
     loop {
         let Ok(first) = waiting.is_empty().then(|| orders.recv()).transpose() else { return };
         // Orders of connections that have ended are dropped. So the queue is no longer than the list of connections.
@@ -46,9 +46,11 @@ fn work<Key: Ord + Copy>(side: &Side, orders: &mpsc::Receiver<(Key, TicketOrder)
                 if logins.contains_key(&key) { begun.push_back(key) } else { room.enter((), key, clock::mono()) }
             }
         }
-        late.extend(room.overdue(clock::mono()));
-        late.drain(..late.iter().take_while(|key| !waiting.contains_key(key)).count());
-        if let Some(key) = begun.pop_front().or_else(|| room.next(clock::mono())).or_else(|| late.pop_back())
+        // Only when most have left, so that a login does not pay for a walk through the room.
+        if room.len() > 2 * waiting.len() {
+            room.retain(clock::mono(), |key| waiting.contains_key(key));
+        }
+        if let Some(key) = begun.pop_front().or_else(|| room.next(clock::mono()))
             && let Some(mut queue) = waiting.remove(&key)
             && let Some(order) = queue.pop_front()
         {

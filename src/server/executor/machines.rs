@@ -2,7 +2,7 @@
 //! control thread's calls to them.
 
 use std::io::IoSlice;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ringkeeper_auth::sasl::TicketNews;
@@ -44,6 +44,10 @@ pub trait ShardMachine: Send + 'static {
         true
     }
     fn count(&mut self, _counter: Counter) {}
+    fn on_refused(&mut self, _peer: IpAddr, _reason: &str, _now: Now) {
+        self.count(Counter::ConnectionRejected);
+    }
+    fn on_kept_waiting(&mut self, _conn: ConnId, _now: Now) {}
     fn has_only_events(&self, _conn: ConnId) -> bool {
         false
     }
@@ -141,6 +145,12 @@ impl ShardMachine for shard::Shard {
     }
     fn count(&mut self, counter: Counter) {
         self.count(counter);
+    }
+    fn on_refused(&mut self, peer: IpAddr, reason: &str, now: Now) {
+        self.on_refused(peer, reason, now);
+    }
+    fn on_kept_waiting(&mut self, conn: ConnId, now: Now) {
+        self.on_kept_waiting(conn, now);
     }
     fn on_accept(&mut self, peer: SocketAddr, now: Now, out: &mut shard::Effects) -> ConnId {
         self.on_accept(peer, now, out)

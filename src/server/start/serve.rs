@@ -2,7 +2,6 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use super::descriptors;
 use super::heap::Trimmer;
 use super::host::{Board, Host};
 use super::signals::{StopSignals, Woken};
-use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, TlsMode, listen};
+use crate::clients::accept::{Acceptor, Admission, Arrival, ClientListener, Load, TlsMode, listen};
 use crate::clients::keyring::Keyring;
 use crate::clients::sockets::{ClientSockets, HandshakeRules};
 use crate::disk::audit_log::AuditLog;
@@ -557,7 +556,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             .collect();
         let wakes = places.iter().map(|_| Wake::new()).collect::<io::Result<Vec<_>>>()?;
         let stop = Stop::new(wakes.clone(), shard_count)?;
-        let loads: Vec<Arc<AtomicUsize>> = at.iter().map(|_| Arc::default()).collect();
+        let loads: Vec<Arc<Load>> = at.iter().map(|_| Arc::new(Load::new(descriptors, at.len()))).collect();
 
         let mut assignments: Vec<Assignment<S, R>> =
             places.iter().zip(&wakes).map(|(place, wake)| Assignment::empty(*place, wake.clone(), setup)).collect();

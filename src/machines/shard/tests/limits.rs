@@ -137,6 +137,22 @@ fn silence_ends_connections() {
 }
 
 #[test]
+fn waiting_for_the_server_is_not_silence() {
+    let mut rig = Rig::new();
+    let conn = rig.accept();
+    for is_waiting in [true, false] {
+        for _ in 0..600 {
+            rig.pass_ms(50);
+            if is_waiting {
+                rig.shard.on_kept_waiting(conn, rig.now);
+            }
+            rig.tick();
+        }
+        assert_eq!(rig.is_closed(conn), !is_waiting);
+    }
+}
+
+#[test]
 fn large_requests_are_gated_by_their_length_word() {
     let mut rig = Rig::with(|settings| {
         settings.large_request_bytes = Some(1000);

@@ -24,7 +24,6 @@ use crate::executor::machines::ShardMachine;
 const TURN_MICROS_MAX: u64 = 10_000;
 /// Clients that dribble their handshakes hold up new ones for no longer.
 const BEGUN_FIRST_MS: u64 = 20;
-const REFUSALS_PER_TURN: usize = 128;
 
 /// Apache's two settings, for all shards together.
 #[derive(Clone, Default)]
@@ -59,7 +58,6 @@ pub struct Handshakes {
     /// Their signature is paid for, so they go first.
     begun: VecDeque<ConnId>,
     room: WaitingRoom<IpAddr, Newcomer>,
-    overdue: Vec<Newcomer>,
     pub pacing: Pacing<ConnId>,
     last_begun: Instant,
     /// When the last turn has left handshakes waiting.
@@ -71,24 +69,13 @@ pub struct Handshakes {
 
 impl Handshakes {
     pub fn new(keyring: Option<Arc<Keyring>>) -> Handshakes {
-        let (rules, begun, overdue, last_begun, plain) = Default::default();
+        let (rules, begun, last_begun, plain) = Default::default();
         let (room, warnings) = (WaitingRoom::new(), Throttle::new(1, 10_000));
-        Handshakes {
-            keyring,
-            rules,
-            begun,
-            room,
-            overdue,
-            pacing: Pacing::new(),
-            last_begun,
-            paused: None,
-            warnings,
-            plain,
-        }
+        Handshakes { keyring, rules, begun, room, pacing: Pacing::new(), last_begun, paused: None, warnings, plain }
     }
 
     pub fn has_any(&self) -> bool {
-        !(self.begun.is_empty() && self.room.is_empty() && self.overdue.is_empty())
+        !(self.begun.is_empty() && self.room.is_empty())
     }
 
     /// Whether the operator's settings allow one more handshake.
@@ -114,15 +101,31 @@ impl Handshakes {
         StreamState::Open
     }
 
-    pub fn on_tick(&mut self, now: Instant) {
-        self.pacing.on_tick(now);
-        self.overdue.extend(self.room.overdue(now));
-        if !self.overdue.is_empty() && self.warnings.allow(now).is_some() {
-            tracing::warn!(
-                code = "RK4025",
-                "clients connect faster than this core can take them: the oldest are refused"
-            );
+    pub(super) fn on_tick(&mut self, conns: &mut [Option<Conn>], machine: &mut impl ShardMachine, now: Now) {
+        self.pacing.on_tick(now.mono);
+        if !self.room.is_overloaded(now.mono) {
+            return;
         }
+        let has_storm = self.room.has_storm(now.mono);
+        self.room.retain(now.mono, |(id, plain)| {
+            let is_there = get(conns, *id).is_some();
+            if is_there {
+                machine.on_kept_waiting(*id, now);
+            } else if has_storm {
+                machine.count(if plain.is_some() {
+                    Counter::ConnectionRejected
+                } else {
+                    Counter::TlsHandshakeExceeded
+                });
+                if self.warnings.allow(now.mono).is_some() {
+                    tracing::warn!(
+                        code = "RK4025",
+                        "clients connect faster than this core can take them: some give up"
+                    );
+                }
+            }
+            is_there
+        });
     }
 
     /// `room`: how many more may be let in.
@@ -167,12 +170,6 @@ impl ClientSockets {
     ) {
         if !self.handshakes.has_any() {
             return;
-        }
-        for (id, plain) in
-            self.handshakes.overdue.split_off(self.handshakes.overdue.len().saturating_sub(REFUSALS_PER_TURN))
-        {
-            machine.count(if plain.is_some() { Counter::ConnectionRejected } else { Counter::TlsHandshakeExceeded });
-            self.refuse(id, engine, machine, out);
         }
         let has_work = |id| get(&mut self.conns, id).is_some_and(|conn| conn.unsent || machine.is_deferred(id));
         let (mut room, began) = (self.handshakes.pacing.room(now.mono, has_work), clock::mono());

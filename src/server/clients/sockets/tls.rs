@@ -190,7 +190,7 @@ impl ClientSockets {
                 machine.on_secure(id, SecureNews::Failed(reason), now, out);
                 return StreamState::Open;
             }
-            if secure.permit.is_none() && !self.handshakes.admit(secure, machine) {
+            if secure.permit.is_none() && !conn.ended && !self.handshakes.admit(secure, machine) {
                 return StreamState::Ended;
             }
             machine.on_secure(id, SecureNews::Greeted, now, out);
