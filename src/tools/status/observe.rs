@@ -8,6 +8,7 @@ use std::net::ToSocketAddrs;
 use std::sync::Mutex;
 
 use ringkeeper_client::roll::{Answer, Roll, at_once, certificate_problems, client_address};
+use ringkeeper_client::undialable::Undialable;
 use ringkeeper_client::{Error, Options};
 use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
@@ -326,6 +327,10 @@ pub(super) fn match_the_rest(servers: &mut [Server], strangers: &mut Vec<Server>
 }
 
 impl Observed {
+    pub fn undialable(&self, roll: &Roll) -> Undialable {
+        Undialable::of(roll, self.servers.iter().map(|it| &it.srvr.text))
+    }
+
     /// A member without a leader reports them only at its admin port.
     pub fn certificate_problems(&self) -> BTreeSet<&str> {
         let at_admin_ports = self.servers.iter().filter_map(Server::identity).flat_map(|it| &it.certificate_problems);

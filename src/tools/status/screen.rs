@@ -45,7 +45,9 @@ impl Row<'_> {
             admin: server.admin.as_ref().ok().map(|it| it.address.to_string()),
             state: server.state(),
             in_step: member.map(|(id, roll)| roll.is_in_step(id)),
-            may_stop: member.map(|(id, roll)| roll.may_stop(&[id], certificate_problem).is_ok()),
+            may_stop: member.map(|(id, roll)| {
+                roll.may_stop(&[id], certificate_problem).and(observed.undialable(roll).may_stop(roll, &[id])).is_ok()
+            }),
             zxid: server.srvr.field("Zxid").or_else(|| server.identity()?.zxid.as_deref()),
             behind: member.and_then(|(id, roll)| behind(roll, id)),
             znodes: number("Node count"),

@@ -130,6 +130,10 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
             }
         }
     }
+    for what in observed.undialable(roll).sentences() {
+        let next = "That voter cannot lead. Check its firewall, and its line server.N. More: `ringkeeper help network`";
+        found.add(Level::Problem, None, what, next);
+    }
     for server in &observed.strangers {
         let (level, what) = match server.srvr.serves() {
             true => (Level::Problem, format!("serves as {}, but is not a member of this ensemble", server.state())),
@@ -257,7 +261,12 @@ fn of_elections(observed: &Observed, found: &mut Findings) {
     for server in observed.servers.iter().filter(|it| !it.srvr.serves()) {
         if server.id.is_some_and(|id| empty.contains(&id)) {
             let next = "A member votes again after a leader has sent it the data. More: `ringkeeper help replace-disk`";
-            found.add(Level::Problem, Some(server), "has no data (an empty or damaged disk) and cannot vote", next);
+            found.add(
+                Level::Problem,
+                Some(server),
+                "has no data (an empty or damaged disk, or one prepared from a backup) and cannot vote",
+                next,
+            );
         }
         if let Some(why) = server.identity().and_then(|it| it.no_quorum_reason.as_ref()) {
             found.add(Level::Note, Some(server), format!("reports: {why}"), "");
