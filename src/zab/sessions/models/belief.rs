@@ -32,6 +32,10 @@ enum Rule {
     NoEventWhenQuiet,
     /// L7.
     NamesExpiries,
+    /// L7, for a lease without names.
+    UnnamedAcknowledgesNothing,
+    /// L8.
+    PauseEndsCompleteness,
     /// E1.
     WaitsForSilentMember,
     /// E2.
@@ -80,6 +84,8 @@ struct State {
     began: Option<u8>,
     /// The last touch that a quorum has.
     shared: u8,
+    /// The quorum gets no relays.
+    is_paused: bool,
     is_expired: bool,
 }
 
@@ -94,6 +100,9 @@ enum Step {
     Report {
         is_answered: bool,
     },
+    /// A report, answered by a lease that has no room for the expiries.
+    UnnamedLease,
+    PauseRelays,
     PingRound,
     Elect,
     Join,
@@ -166,7 +175,7 @@ impl Belief {
 
     fn ping_round(&self, s: &mut State) {
         s.confirmed = 0;
-        s.shared = if self.has(Rule::RelaysTouches) { s.known } else { s.shared };
+        s.shared = if self.has(Rule::RelaysTouches) && !s.is_paused { s.known } else { s.shared };
         if s.link == Link::Leader {
             s.unshared = s.unshared.filter(|_| s.has_news).map(|age| age.min(s.heard));
         }
@@ -188,6 +197,7 @@ impl Model for Belief {
     fn actions(&self, s: &State, steps: &mut Vec<Step>) {
         // Past L1 the connection is closed.
         steps.extend(self.is_reported(s).then_some(Step::Touch));
+        steps.push(Step::UnnamedLease);
         // The commit may wait behind bulk data for any time. A lease that overtakes it closes the connection.
         if s.is_expired {
             let is_renewed = s.link == Link::Deposed || !self.has(Rule::NamesExpiries);
@@ -198,7 +208,7 @@ impl Model for Belief {
         }
         let is_quiet = Lease::is_quiet(NOW.micros_since(slow(s.touched)) as i64, self.timeout_ms())
             && self.has(Rule::NoEventWhenQuiet);
-        steps.extend([Step::Wait, Step::Move, Step::PingRound, Step::Elect]);
+        steps.extend([Step::Wait, Step::Move, Step::PingRound, Step::PauseRelays, Step::Elect]);
         steps.extend([true, false].map(|is_answered| Step::Report { is_answered }));
         steps.extend(self.may_serve(s).then_some(Step::Request));
         steps.extend((self.may_serve(s) && !is_quiet).then_some(Step::Event));
@@ -213,15 +223,33 @@ impl Model for Belief {
             Step::Request => (s.answered, s.touched, s.has_news, s.unshared) = (0, 0, true, s.unshared.or(Some(0))),
             Step::Event => s.answered = 0,
             Step::Move => {
-                s = State { shared: s.shared, confirmed: s.confirmed, led: s.confirmed, ..State::default() };
+                s = State {
+                    shared: s.shared,
+                    is_paused: s.is_paused,
+                    confirmed: s.confirmed,
+                    led: s.confirmed,
+                    ..State::default()
+                };
                 if self.has(Rule::GrantNeedsQuorum) {
                     self.ping_round(&mut s);
                     s.led = 0;
                 }
             }
             Step::Report { is_answered } => self.report(&mut s, is_answered),
+            Step::UnnamedLease => {
+                let reported = s.reported;
+                self.report(&mut s, true);
+                if self.has(Rule::UnnamedAcknowledgesNothing) {
+                    s.reported = reported;
+                }
+            }
+            Step::PauseRelays => s.is_paused = true,
             Step::PingRound => self.ping_round(&mut s),
             Step::Elect => {
+                // Rule E6.
+                if std::mem::take(&mut s.is_paused) && self.has(Rule::PauseEndsCompleteness) {
+                    s.shared = 0;
+                }
                 s.heard = if s.link == Link::Leader { s.confirmed } else { s.heard };
                 (s.link, s.known, s.began, s.confirmed) = (Link::Deposed, s.shared, Some(0), 0);
             }
@@ -257,7 +285,13 @@ fn each_rule_is_needed() {
     use Rule::*;
     let leases =
         [LeaseNeedsReport, LeaseNeedsQuorum, LeaseNeedsSharing, GrantNeedsQuorum, NoEventWhenQuiet, NamesExpiries];
-    for rule in leases.into_iter().chain([WaitsForSilentMember, RestartsTimeout, RelaysTouches, WaitsForAbsentMember]) {
+    let shares = [UnnamedAcknowledgesNothing, PauseEndsCompleteness];
+    for rule in leases.into_iter().chain(shares).chain([
+        WaitsForSilentMember,
+        RestartsTimeout,
+        RelaysTouches,
+        WaitsForAbsentMember,
+    ]) {
         must_break(Belief { without: Some(rule), timeout: 6 }, ONE_HOLDER);
     }
 }
