@@ -192,9 +192,17 @@ impl Following {
 // As observer master.
 impl Following {
     /// This server is up to date. From now on observers may learn from it, if `observerMasterPort` is set.
-    pub fn serve_observers(&mut self, identity: Option<Identity>, settings: &EnsembleSettings, cx: &Context<'_>) {
+    pub fn serve_observers(
+        &mut self,
+        identity: Option<Identity>,
+        backlog_bytes_max: usize,
+        settings: &EnsembleSettings,
+        cx: &Context<'_>,
+    ) {
         if settings.observer_master_port.is_some() && !settings.observer {
-            let (view, limits) = (settings.view.clone(), settings.observer_limits());
+            let view = settings.view.clone();
+            let mut limits = settings.observer_limits();
+            limits.backlog_bytes_max = limits.backlog_bytes_max.min(backlog_bytes_max);
             let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.zxids.committed, cx.now.mono);
             master.learners_mut().set_identity(identity);
             self.master = Some(Box::new(master));

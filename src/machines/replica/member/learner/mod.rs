@@ -145,7 +145,12 @@ impl Member {
         cx.core.writers.begin(Source::OwnClients, cx.core.zxids.proposed, cx.now.mono);
         self.release_epoch(epoch, cx);
         self.serve_clients(Service::Everybody, cx);
-        self.role.following().serve_observers(self.voting.credentials.identity(), &self.settings, cx);
+        self.role.following().serve_observers(
+            self.voting.credentials.identity(),
+            self.backlog_bytes_max,
+            &self.settings,
+            cx,
+        );
         self.end_hold(epoch, cx);
         self.request_lease(None, cx);
     }
