@@ -12,16 +12,16 @@ pub const fn mark(_name: &'static str) -> bool {
 }
 
 #[cfg(feature = "testing")]
-pub use recorded::{is_reached, mark, record};
+pub use recorded::{is_reached, mark, record, switch_off};
 
 #[cfg(feature = "testing")]
 mod recorded {
-    use std::cell::{Cell, RefCell};
+    use std::cell::RefCell;
     use std::collections::BTreeSet;
 
     thread_local! {
         static REACHED: RefCell<BTreeSet<&'static str>> = const { RefCell::new(BTreeSet::new()) };
-        static OFF: Cell<Option<&'static str>> = const { Cell::new(None) };
+        static OFF: RefCell<Vec<&'static str>> = const { RefCell::new(Vec::new()) };
     }
 
     /// Whether the branch of this name is taken.
@@ -29,7 +29,12 @@ mod recorded {
     #[must_use]
     pub fn mark(name: &'static str) -> bool {
         REACHED.with_borrow_mut(|reached| reached.insert(name));
-        OFF.get() != Some(name)
+        !OFF.with_borrow(|off| off.contains(&name))
+    }
+
+    /// For the rest of this [`record`]: a story about members that lack this branch.
+    pub fn switch_off(name: &'static str) {
+        OFF.with_borrow_mut(|off| off.push(name));
     }
 
     pub fn is_reached(name: &str) -> bool {
@@ -39,9 +44,9 @@ mod recorded {
     /// Calls `run` without the branch `off`. Returns its result, and the marks that it has reached.
     pub fn record<T>(off: Option<&'static str>, run: impl FnOnce() -> T) -> (T, BTreeSet<&'static str>) {
         REACHED.take();
-        OFF.set(off);
+        OFF.set(Vec::from_iter(off));
         let result = run();
-        OFF.set(None);
+        OFF.take();
         (result, REACHED.take())
     }
 }

@@ -76,7 +76,7 @@ def test_one_snapshot_is_enough_however_much_is_written_meanwhile():
 
 
 def test_a_leader_that_is_short_of_room_drops_a_slow_observer():
-    cluster = Isolated(THREE, observers=["ringkeeper"], tick=CALM_TICK, settings="commitLogCount=5\nsnapCount=200\n")
+    cluster = Isolated(THREE, observers=["ringkeeper"], tick=CALM_TICK, settings="snapCount=200\n")
     for voter in cluster.voters:
         voter.data.mkdir()
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=128m", "tmpfs", voter.data], check=True)
@@ -85,8 +85,9 @@ def test_a_leader_that_is_short_of_room_drops_a_slow_observer():
         wait_for("the identity", lambda: "agreed=true" in (observer.data / "ringkeeper/identity").read_text(), 30)
         cluster.settle()
         observer.stop()
-        for _ in range(140):
-            client.set("/", value)
+        # The last 500 transactions would be sent from memory.
+        for data in [value] * 140 + [b""] * 500:
+            client.set("/", data)
         before = len(leader.words)
         with relay.far(cluster, 20, mbit=1, member=observer):
             observer.launch()

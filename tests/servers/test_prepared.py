@@ -16,6 +16,7 @@ def prepare(ensemble, tmp_path):
 
     def restore(*members):
         for member in members:
+            member.write_id()
             member.empty()
             desk.run("backup", "restore", tmp_path / "backup", "--data-dir", member.write_configuration())
 

@@ -130,7 +130,7 @@ impl<M: Machine> Cluster<M> {
         }
         let is_damaged = !self.members[member].lost
             && match self.rng.below(10) {
-                0 if M::SPEAKS_ZAB && self.options.sabotage.is_none() => return self.prepare_disk(member),
+                0 if self.may_prepare_disk(member) => return self.prepare_disk(member),
                 0 | 1 => false,
                 2 => self.damage_disk(member),
                 3 => self.mount_foreign_disk(member),

@@ -59,6 +59,13 @@ impl<M: Machine> Cluster<M> {
         Ok(())
     }
 
+    /// Before the first commit, a prepared voter rightly founds the ensemble. A prepared observer waits for its operator,
+    /// because no leader raises its epoch for it.
+    pub(super) fn may_prepare_disk(&self, member: usize) -> bool {
+        let stays_voter = self.plan.votes[member] && !self.plan.reconfigs;
+        M::SPEAKS_ZAB && self.options.sabotage.is_none() && stays_voter && self.ledger.committed() > 0
+    }
+
     /// Replaces the disk by one that is prepared from the backup of an empty tree. No identity gives it away.
     pub(super) fn prepare_disk(&mut self, member: usize) -> Result<(), Failure> {
         self.lose_disk(member);

@@ -17,6 +17,8 @@ use super::routes::Route;
 use crate::net::pieces;
 use crate::rng::Rng;
 
+const SEGMENT_BYTES: usize = 1_460;
+
 /// A message to one end of a wire.
 #[derive(Debug)]
 pub enum OnWire {
@@ -71,7 +73,9 @@ impl Wire {
 #[derive(Default)]
 pub struct Network {
     pub wires: BTreeMap<u64, Wire>,
-    pub(super) wire_count: u64,
+    wire_count: u64,
+    /// How many wires each member has dialled.
+    pub calls_by: BTreeMap<usize, u64>,
     /// The blocked paths: from which member to which.
     pub blocked: BTreeSet<(usize, usize)>,
     /// The dials that a firewall drops: by which member, to which, and to which port. Open wires go on.
@@ -94,6 +98,7 @@ impl Network {
     pub fn connect(&mut self, port: PeerPort, caller: (usize, u32, LinkId), called: (usize, u32)) -> u64 {
         self.sweep();
         self.wire_count += 1;
+        *self.calls_by.entry(caller.0).or_default() += 1;
         let accepted = self.take_call();
         let end = |member, life, link| End {
             member,
@@ -183,11 +188,18 @@ impl Network {
         let Some(found) = self.wires.get_mut(&wire) else { return Vec::new() };
         found.has_carried_bytes = true;
         let end = &mut found.ends[1 - from];
-        end.leaves = end.leaves.max(now) + route.bytes_per_ms.map_or(0, |rate| bytes.len() as u64 * 1000 / rate);
-        let now = end.leaves + route.delay_us;
         end.under_way += bytes.len();
-        let parts = pieces(bytes, rng);
-        parts.into_iter().map(|part| (end.arrival(now, delay, rng), wire, 1 - from, OnWire::Bytes(part))).collect()
+        // A thin link delivers a long message bit by bit, and is not silent meanwhile.
+        let segment_bytes = if route.bytes_per_ms.is_some() { SEGMENT_BYTES } else { usize::MAX };
+        let mut arrivals = Vec::new();
+        for segment in bytes.chunks(segment_bytes) {
+            end.leaves = end.leaves.max(now) + route.bytes_per_ms.map_or(0, |rate| segment.len() as u64 * 1000 / rate);
+            for part in pieces(segment, rng) {
+                let at = end.arrival(end.leaves + route.delay_us, delay, rng);
+                arrivals.push((at, wire, 1 - from, OnWire::Bytes(part)));
+            }
+        }
+        arrivals
     }
 
     /// Sends another message to an end, behind all earlier ones.

@@ -14,6 +14,7 @@ const DEAF: LastingFault = LastingFault::Cut(false, true);
 #[test]
 fn a_candidate_sends_and_receives_nothing() {
     scenario(&Plan { apache_like_count: 3, ..calm() }, "a silent leader is dialled anew", Invariant(40), |s| {
+        marks::switch_off("a leader without followers steps back"); // Apache's members do not.
         s.let_lead(0)?;
         let epoch = s.epoch();
         s.restart(0)?;
@@ -37,8 +38,11 @@ fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
         s.pause_for(1, 850);
         s.wait(3_000)?;
         let epoch = s.epoch();
-        s.restart(0)?;
-        s.wait(100)?;
+        // Back before the others have noticed, it would lead again.
+        s.stop(0);
+        s.wait(10)?;
+        s.boot(0)?;
+        s.wait(90)?;
         s.inject_lasting_fault(2, LastingFault::Cut(true, true));
         s.within(2_200, 40, |s| s.until("the others elect a leader", |s| s.epoch() > epoch))
     });
@@ -264,10 +268,10 @@ fn a_voter_returns_with_a_later_promise_after_a_hostile_peer_has_forged_one() {
             s.members[returning].epochs.accepted = Some(epoch.0 + 10);
             s.impersonate(leader, absent, epoch.0 + 1)?;
             s.until("the leader begins another epoch", |s| s.epoch() > epoch)?;
-            let before = s.network.wire_count;
+            let before = s.network.calls_by[&returning];
             s.boot(returning)?;
             s.must_come_back(returning, true, 100_000)?;
-            match s.network.wire_count - before {
+            match s.network.calls_by[&returning] - before {
                 ..=80 => Ok(()),
                 dials => Err(broken!([65], "the member has dialled {dials} times")),
             }

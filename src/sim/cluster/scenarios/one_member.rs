@@ -3,7 +3,7 @@
 use ringkeeper_machines::replica::PeerPort;
 
 use super::links::{fill_tree, mastered, must_be, must_be_served, wide, write_beside};
-use super::script::{CLIENT, FOR_GOOD};
+use super::script::{CLIENT, FOR_GOOD, set};
 use super::*;
 use crate::client::ClientState;
 use crate::protocol::Op;
@@ -29,6 +29,23 @@ fn a_prepared_voter_meets_one_that_lags() {
             s.must_agree()
         })
     });
+}
+
+/// Its epoch is above the ensemble's.
+#[test]
+fn a_prepared_observer_stays_out_until_its_disk_is_emptied() {
+    must_hold(play(1, &with_observers(1), &|s| {
+        let epoch = s.epoch();
+        s.stop(3);
+        s.prepare_disk(3)?;
+        s.boot(3)?;
+        s.wait(10_000)?;
+        must_be(!s.serves(3) && s.epoch() == epoch, 72, "nothing changes")?;
+        s.stop(3);
+        s.lose_disk(3);
+        s.boot(3)?;
+        s.settle()
+    }));
 }
 
 fn close_quorum_port(s: &mut Script, of: usize, to: impl IntoIterator<Item = usize>) {
@@ -151,7 +168,7 @@ fn a_busy_crowds_touches_exceed_a_voters_link() {
 }
 
 fn with_observers(count: usize) -> Plan {
-    Plan { votes: [vec![true; 3], vec![false; count]].concat(), commit_log_count: 5, ..wide() }
+    Plan { votes: [vec![true; 3], vec![false; count]].concat(), ..wide() }
 }
 
 #[test]
@@ -163,6 +180,8 @@ fn an_observer_reads_the_journal_more_slowly_than_it_grows() {
         s.wait(500)?;
         s.stop(3);
         write_beside(s, leader, 100, 20)?;
+        s.ask(0, vec![set(b"displaces a transaction from memory"); 500]);
+        s.wait(500)?;
         s.place(3, 20, Some(20));
         s.boot(3)?;
         let epoch = s.epoch();
