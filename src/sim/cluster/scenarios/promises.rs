@@ -163,6 +163,25 @@ fn no_epoch_lasts_until_a_second_lease() {
 }
 
 #[test]
+fn each_epoch_is_used_up_before_an_observer_has_a_lease() {
+    let plan = Plan { votes: vec![true, true, true, false], epoch_txns_max: 5, ..calm() };
+    scenario(&plan, "a rollover waits for new leases", Invariant(46), |s| {
+        let [leader] = s.roles();
+        s.place(3, 60, None);
+        s.dial_member(0, leader, 40_000)?;
+        s.connect_for(3, 4_000)?;
+        for _ in 0..300 {
+            s.ask(0, vec![set(b"uses the epoch up")]);
+            if s.clients[CLIENT].state == ClientState::Up {
+                s.submit(Op::Ping);
+            }
+            s.wait(20)?;
+        }
+        s.within(1_000, 46, |s| s.request(Op::Ping))
+    });
+}
+
+#[test]
 fn a_client_is_heard_by_a_leader_that_is_cut_off() {
     scenario(&calm(), "an absent member may have served", Invariant(19), |s| {
         connect_in_calm(s, 0)?;

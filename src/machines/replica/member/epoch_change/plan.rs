@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
 
 use crate::replica::EnsembleSettings;
@@ -30,6 +31,9 @@ const COUNTER_URGENT: u32 = 0xf800_0000;
 /// synchronization afterwards.
 const LAG_MS_MAX: u64 = 10;
 
+/// The learners have so long to renew their leases between two rollovers. Only shortened epochs end that soon.
+const RENEWAL_MS: u64 = 150;
+
 /// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could
 /// use the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
 const OUTGROWN_PAUSE_MS_MIN: u64 = 5_000;
@@ -47,6 +51,8 @@ pub struct EpochChange {
     told: BTreeSet<ServerId>,
     /// Since when the leader's epoch is used up and could end.
     used_up_since: Option<Instant>,
+    /// When the learners of `told` were first all back.
+    back_at: Option<Instant>,
     /// Until then no epoch is ended for a voter's later promise.
     outgrown_pause_end: Instant,
     /// The follower that was asked to lead next, and when.
@@ -126,14 +132,16 @@ impl EpochChange {
             self.outgrown_pause_end = now.plus_ms(outgrown_pause_ms(leader.next_epoch() - leader.epoch()));
             return true;
         }
+        let are_back = !leader.is_synchronizing() && leader.are_all_synced(&self.told);
+        let is_renewing = are_back && now.millis_since(*self.back_at.get_or_insert(now)) < RENEWAL_MS;
         if last.counter() < settings.epoch_txns_max {
             return false;
         }
         // A learner that is being synchronized would have to begin anew, so it gets the time that it may take. No more:
         // others may follow it without an end, hostile peers among them.
         let has_waited = now.millis_since(*self.used_up_since.get_or_insert(now)) > settings.init_ms();
-        let are_back = !leader.is_synchronizing() && leader.are_all_synced(&self.told);
-        let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back;
+        let waits_for_leases = is_renewing && !self.told.is_empty() && mark("a rollover waits for new leases");
+        let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back && !waits_for_leases;
         if is_due {
             tracing::info!(%last, "the zxid counter is exhausted: starting a new epoch");
         }
@@ -175,6 +183,7 @@ impl EpochChange {
 
     pub fn on_term_begun(&mut self) {
         self.used_up_since = None;
+        self.back_at = None;
     }
 
     pub fn on_role_ended(&mut self) {
