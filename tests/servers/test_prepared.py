@@ -75,3 +75,15 @@ def test_a_quorum_of_prepared_voters_begins_without_the_third(ensemble, prepare,
     with three[2].launch().connect() as client:
         client.create("/production")
     assert top(three[3].launch()) == ["/production", "/staging"]
+
+
+@pytest.mark.parametrize("others", [[2], [2, 3]])
+def test_initialized_voters_get_the_prepared_data(ensemble, prepare, others):
+    three = ensemble(3, start=False)
+    prepare(three[1])
+    must_wait(three[1].launch())
+    for member in [three[it] for it in others]:
+        member.write_id()
+        (member.data / "initialize").touch()
+        member.launch()
+    assert top(three[2]) == ["/staging"]

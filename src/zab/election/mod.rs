@@ -117,6 +117,8 @@ pub struct Election {
     out_of_election: BTreeMap<ServerId, Ballot>,
     /// Voters that report having no data, and so cannot vote.
     without_data: BTreeSet<ServerId>,
+    /// The voters that had prepared data when they last reported none.
+    prepared_voters: BTreeSet<ServerId>,
     /// This server has left its role and is not LOOKING yet. It ignores all notifications.
     has_resigned: bool,
     /// Voters whose election port refuses connections.
@@ -186,6 +188,7 @@ impl Election {
             votes: BTreeMap::new(),
             out_of_election: BTreeMap::new(),
             without_data: BTreeSet::new(),
+            prepared_voters: BTreeSet::new(),
             has_resigned: false,
             unreachable: BTreeSet::new(),
             silent_leader: None,
@@ -433,6 +436,10 @@ impl Election {
         }
         if notification.zxid == Zxid::NONE {
             self.without_data.insert(from);
+            match prepared::is_from_prepared(notification) {
+                true => self.prepared_voters.insert(from),
+                false => self.prepared_voters.remove(&from),
+            };
             self.check_quorum(Tally::Unchanged, now, out);
             return;
         }
@@ -463,7 +470,7 @@ impl Election {
     /// the finalize wait. A changed vote restarts that wait.
     fn check_quorum(&mut self, tally: Tally, now: Instant, out: &mut Vec<ElectionEffect>) {
         let mine = Ballot { vote: self.proposal, state: PeerState::Looking, version: 0 };
-        if !self.has_quorum_for(&self.votes, &mine) {
+        if !self.has_quorum_for(&self.votes, &mine) || self.awaits_prepared_vote() {
             self.decide_at = None;
         } else if !self.settings.waits_always && self.candidates.voters().all(|voter| self.is_vote_final(voter)) {
             self.conclude(now, out);

@@ -1,5 +1,5 @@
 //! A server with *prepared* data, which `backup restore --data-dir` has written, votes only with its like (`links.md`,
-//! rules R1 to R3).
+//! rules R1 to R4).
 //!
 //! Such data may have replaced a disk with acknowledged writes, and its epoch may be above the ensemble's. So the
 //! server reports no data, which Apache's members do not count either, until the other voters have shown that the
@@ -30,6 +30,7 @@ pub(super) struct Prepared {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum VoterData {
+    /// Or empty with the file `initialize`, by which the operator says that the ensemble is new.
     Prepared,
     /// Empty, or the same state in a later epoch. Other voters may have committed writes in that epoch.
     Unwritten,
@@ -38,12 +39,16 @@ enum VoterData {
     Unknown,
 }
 
+pub(super) fn is_from_prepared(notification: &Notification) -> bool {
+    notification.config.as_deref().is_some_and(|text| text.contains(PREPARED_COMMENT))
+}
+
 impl Prepared {
     pub fn on_notification(&mut self, from: ServerId, notification: &Notification) {
-        let has_comment = notification.config.as_deref().is_some_and(|text| text.contains(PREPARED_COMMENT));
         let data = match (notification.zxid, notification.peer_epoch) {
             _ if notification.state != PeerState::Looking => VoterData::Served,
-            _ if has_comment => VoterData::Prepared,
+            _ if is_from_prepared(notification) => VoterData::Prepared,
+            (Zxid::ZERO, 0) => VoterData::Prepared,
             // Releases before 0.5 send no comment.
             (zxid, epoch) if zxid == self.zxid && epoch == zxid.epoch() => VoterData::Prepared,
             (zxid, _) if zxid == self.zxid => VoterData::Unwritten,
@@ -76,6 +81,12 @@ impl Election {
         self.prepared = Some(Prepared { zxid, voters: BTreeMap::new(), has_vote: false });
         self.enter(Zxid::NONE, WITHHELD_EPOCH, None, now, out);
         self.vote_if_prepared_alike(now, out);
+    }
+
+    /// Whether an empty server is proposed while a prepared one is about to vote.
+    pub(super) fn awaits_prepared_vote(&self) -> bool {
+        (self.proposal.zxid, self.proposal.peer_epoch) == (Zxid::ZERO, 0)
+            && self.prepared_voters.iter().any(|id| self.without_data.contains(id) && !self.unreachable.contains(id))
     }
 
     pub(super) fn vote_if_prepared_alike(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {

@@ -1,4 +1,4 @@
-//! Rules R1 to R3, for all that the other two of three voters can show.
+//! Rules R1 to R4, for all that the other two of three voters can show.
 
 use super::*;
 
@@ -10,6 +10,7 @@ enum Other {
     Prepared,
     PreparedUnderEarlierRelease,
     Empty,
+    Initialized,
     /// It has been in an epoch with the same data, and has logged nothing.
     Idle,
     Absent,
@@ -35,6 +36,7 @@ fn shown_by(id: i64, other: Other) -> Option<Notification> {
         Other::Absent => return None,
         Other::PreparedUnderEarlierRelease => (Looking, ZXID, EPOCH),
         Other::Empty => (Looking, -1, 0),
+        Other::Initialized => (Looking, 0, 0),
         Other::Idle => (Looking, ZXID, 9000),
         Other::Damaged => (Looking, -1, 9000),
         Other::Production => (Looking, 1 << 32 | 5, 1),
@@ -47,8 +49,8 @@ fn shown_by(id: i64, other: Other) -> Option<Notification> {
 #[test]
 fn prepared_data_votes_only_in_a_new_ensemble() {
     use Other::*;
-    let alike = [Prepared, PreparedUnderEarlierRelease];
-    let unwritten = [Prepared, PreparedUnderEarlierRelease, Empty, Idle];
+    let alike = [Prepared, PreparedUnderEarlierRelease, Initialized];
+    let unwritten = [Prepared, PreparedUnderEarlierRelease, Initialized, Empty, Idle];
     let served = [Production, Written, Follows];
     let all = [&unwritten[..], &served, &[Absent, Damaged]].concat();
     for others in all.iter().flat_map(|two| all.iter().map(|three| [*two, *three])) {
@@ -71,4 +73,16 @@ fn empty_voters_do_not_take_a_prepared_one_for_empty() {
     server.receive(2, shown_by(2, Other::Empty).unwrap());
     server.receive(3, shown_by(3, Other::Prepared).unwrap());
     assert!(!server.election.has_vote());
+}
+
+#[test]
+fn initialized_voters_wait_for_a_prepared_one() {
+    for (third, state) in [(Other::Prepared, Looking), (Other::Empty, Following)] {
+        let mut server = Harness::new(1, view_of(&[1, 2, 3], &[]));
+        server.election.enter(Zxid::ZERO, ringkeeper_wire::base::Epoch::ZERO, None, server.now, &mut server.out);
+        server.receive(3, shown_by(3, third).unwrap());
+        server.receive(2, shown_by(2, Other::Initialized).unwrap());
+        server.wait(1_000);
+        assert_eq!(server.election.state, state);
+    }
 }
