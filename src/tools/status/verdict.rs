@@ -131,7 +131,7 @@ fn of_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Headli
         }
     }
     for what in observed.undialable(roll).sentences() {
-        let next = "That voter cannot lead. Check its firewall, and its line server.N. More: `ringkeeper help network`";
+        let next = "That voter may fail to lead or rejoin. Check its firewall and its line server.N. More: `ringkeeper help network`";
         found.add(Level::Problem, None, what, next);
     }
     for server in &observed.strangers {

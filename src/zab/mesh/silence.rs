@@ -136,7 +136,7 @@ impl Mesh {
             (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
             (None, Some(failure)) => failure,
             (None, None) if peer.dial_back_until.is_some() || peer.lost_at.is_some() => {
-                "it takes the call and does not answer: it may stand still, or refuse this server (see its log)"
+                "it takes the call and does not answer: it may stand still, refuse this server, or fail to dial it back (see its log)"
             }
             (None, None) if peer.refused => "it cannot be connected to",
             (None, None) => "the call is not answered",
