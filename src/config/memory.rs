@@ -40,7 +40,7 @@ pub(super) fn defaults(bytes: u64, clients_mib: Option<u64>, is_member: bool) ->
 }
 
 /// How much may wait for the link to another member: a quarter of the memory, and room for the writes that one member
-/// has under way. Links share the bytes of a write.
+/// has under way. All links share that room (`Learners::drop_costly`).
 pub fn peer_output_bytes_max(memory_bytes: Option<u64>, record_bytes_max: usize) -> usize {
     let least = 2 * (limits::OUTSTANDING_BYTES_MAX + record_bytes_max);
     let quarter = memory_bytes.map_or(usize::MAX, |bytes| bytes as usize / 4);

@@ -14,11 +14,6 @@ pub const TOUCHES: PacketKind = PacketKind::Unknown(1005);
 /// A longer list takes several packets, each short enough for a member with a low `jute.maxbuffer`.
 const SESSIONS_MAX: usize = 48;
 
-const SESSION_BYTES: usize = 16;
-
-/// A packet without contacts and sessions.
-const HEAD_BYTES: usize = 29;
-
 /// Ages are in milliseconds.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Touches {
@@ -37,11 +32,6 @@ pub struct ListEnd {
 }
 
 impl Touches {
-    /// The most that the packets for so many sessions take, without contacts.
-    pub fn bytes_max(sessions: usize) -> usize {
-        sessions * SESSION_BYTES + (sessions / SESSIONS_MAX + 1) * HEAD_BYTES
-    }
-
     /// One or more whole packets.
     pub fn to_packets(&self) -> Vec<u8> {
         let (mut packets, mut rest) = (Vec::new(), &self.sessions[..]);
@@ -78,7 +68,7 @@ impl Touches {
             let mut r = Reader::new(bytes);
             Ok((SessionId(r.i64()?), r.i32()?, r.i32()?))
         };
-        let sessions = r.rest().chunks(SESSION_BYTES).map(session).collect::<Result<_, Malformed>>()?;
+        let sessions = r.rest().chunks(16).map(session).collect::<Result<_, Malformed>>()?;
         Ok(Touches { sessions, end: is_last.then_some(ListEnd { complete_age_ms, contacts }) })
     }
 }
@@ -103,7 +93,6 @@ mod tests {
                 read.end = part.end;
             }
             assert_eq!(read, sent);
-            assert!(Touches { end: None, ..sent }.to_packets().len() <= Touches::bytes_max(count));
         }
     }
 }

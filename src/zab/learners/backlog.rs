@@ -132,9 +132,15 @@ impl Learners {
     /// oldest.
     #[doc(hidden)]
     pub fn drop_costly(&mut self, queue_bytes_max: usize, old_trees_max: usize, out: &mut Vec<MasterEffect>) {
+        let queued = |learner: &LearnerLink| learner.send_queue.as_ref().map_or(0, |queue| queue.cost());
+        // Followers share one copy of a write, and observers another. Observers get what the followers leave.
+        let for_followers = self.links.values().filter(|it| !it.observes).map(queued).max().unwrap_or(0);
+        let for_observers = queue_bytes_max.saturating_sub(for_followers).max(queue_bytes_max / 4);
         let overflows = |learner: &LearnerLink| {
-            learner.send_queue.as_ref().is_some_and(|queue| queue.cost() > queue_bytes_max)
-                && mark("a link's queue fits the memory")
+            queued(learner) > queue_bytes_max && mark("a link's queue fits the memory")
+                || learner.observes
+                    && (for_observers + 1..=queue_bytes_max).contains(&queued(learner))
+                    && mark("observers get the memory that followers leave")
         };
         for link in Vec::from_iter(self.iter().filter(|(_, learner)| overflows(learner)).map(|(link, _)| link)) {
             self.drop_for(link, LearnerFault::BacklogFull, out);

@@ -138,10 +138,11 @@ impl Learners {
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {
             let mut packets = relay.to_packets();
-            if let Some(LearnerLink { server, send_queue: Some(queue), .. }) = self.links.get_mut(link)
-                && !queue.admits_relay(packets.len(), record.relay_bytes_max(), effects_of(*link, out))
+            if let Some(LearnerLink { server, round_trip, .. }) = self.links.get_mut(link)
+                && !round_trip.admits_relay(packets.len(), now)
+                && mark("relays have a share of the link")
             {
-                tracing::info!(%server, "a voter's link is too slow for the sessions' activity: pausing its relays");
+                tracing::info!(%server, "a voter answers late: pausing the relays of the sessions' activity");
                 packets = record.pause_relays(*link, now).to_packets();
             }
             out.push(MasterEffect::Send { link: *link, bytes: packets.into() });

@@ -1,7 +1,7 @@
 //! Keeps bulk data from delaying pings and leases on a quorum link (`sessions.md`, rules L6 to L8).
 //!
 //! The driver sends in order, so it gets only one window of ordered packets at a time. The rest waits here, and what
-//! the owner sends directly overtakes it. What grows with the number of sessions has a share of each window.
+//! the owner sends directly overtakes it. The expiries that leases name have a share of each window.
 
 use std::collections::VecDeque;
 
@@ -41,9 +41,8 @@ pub struct SendQueue {
     waiting: VecDeque<Piece>,
     cost: usize,
     sent_through: Zxid,
-    /// The bytes of named expiries and of relays since the link was last drained.
+    /// The bytes of named expiries since the link was last drained.
     name_bytes: usize,
-    relay_bytes: usize,
     awaits_drain: bool,
 }
 
@@ -57,7 +56,6 @@ impl SendQueue {
             cost: 0,
             sent_through: Zxid::ZERO,
             name_bytes: 0,
-            relay_bytes: 0,
             awaits_drain: false,
         }
     }
@@ -96,16 +94,6 @@ impl SendQueue {
         true
     }
 
-    /// Whether a relay of this length may be sent now. Relays get a window, and twice the whole record: after an
-    /// election, a late summary renews every touch.
-    pub fn admits_relay(&mut self, bytes: usize, record_bytes: usize, out: impl FnMut(ToDriver)) -> bool {
-        self.relay_bytes += bytes;
-        if self.relay_bytes > self.window / 4 {
-            self.await_drain(out);
-        }
-        !(self.relay_bytes > self.window.saturating_add(2 * record_bytes) && mark("relays have a share of the link"))
-    }
-
     #[cold]
     fn keep(&mut self, bytes: Bytes, since: Instant) -> bool {
         self.cost += bytes.len() + PIECE_COST;
@@ -123,7 +111,6 @@ impl SendQueue {
     pub fn on_drained(&mut self, mut out: impl FnMut(ToDriver)) {
         self.room = self.window;
         self.name_bytes = 0;
-        self.relay_bytes = 0;
         self.awaits_drain = false;
         while self.room > 0
             && let Some(piece) = self.pop()

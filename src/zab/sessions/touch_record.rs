@@ -26,8 +26,23 @@ const GAP_MS_MAX: i64 = 500;
 /// How long a new leader waits for complete records from a quorum before it restarts all timeouts.
 const GATHER_MS: i64 = 2_000;
 
-/// How long a voter gets no relays after they have exceeded their share of its link.
-const PAUSE_MS: i64 = 30_000;
+/// How long a voter gets no relays after they were too much for its link. Each failed resumption multiplies it by four.
+const PAUSE_MS_MIN: i64 = 5_000;
+const PAUSE_MS_MAX: i64 = 600_000;
+
+/// After a pause, each relay brings so many sessions of the whole record.
+const RESUMED_SESSIONS: usize = 128;
+
+const FIRST_SESSION: SessionId = SessionId(i64::MIN);
+
+/// It lasts until the voter has the whole record again.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Pause {
+    length_ms: i64,
+    resumes_at: i64,
+    /// The voter has the touches of all sessions below this one.
+    next: SessionId,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Touch {
@@ -55,8 +70,8 @@ struct Term {
     summaries: BTreeMap<ServerId, Coverage>,
     /// The links that get relays, and whether each has got the whole record.
     voters: BTreeMap<LinkId, bool>,
-    /// Those of them whose relays pause, and until when.
-    paused: BTreeMap<LinkId, i64>,
+    /// Those of them whose relays pause.
+    paused: BTreeMap<LinkId, Pause>,
     unsent: Vec<SessionId>,
     relayed_at: i64,
     /// The sessions that have been silent since before this term.
@@ -236,6 +251,7 @@ impl TouchRecord {
         if to - from > GAP_MS_MAX && mark("an outage is nobody's silence") {
             self.touches.values_mut().for_each(|it| it.at = it.at.max(to.min(it.at + to - from)));
             self.term.iter_mut().flat_map(|term| term.voters.values_mut()).for_each(|has_all| *has_all = false);
+            self.term.iter_mut().flat_map(|term| term.paused.values_mut()).for_each(|pause| pause.next = FIRST_SESSION);
         }
     }
 
@@ -248,15 +264,25 @@ impl TouchRecord {
         term.voters.retain(|link, _| is_open(*link));
         term.unsent.sort_unstable();
         term.unsent.dedup();
-        term.paused.retain(|_, until| ms(now) < *until);
         let relay = |(link, has_all): (&LinkId, &mut bool)| match (std::mem::replace(has_all, is_complete), is_complete)
         {
             (false, true) => Some((*link, self.list(self.touches.keys(), end.clone(), now))),
             (true, _) if is_due || !is_complete => Some((*link, self.list(term.unsent.iter(), end.clone(), now))),
             _ => None,
         };
-        let relays =
+        let mut relays: Vec<_> =
             term.voters.iter_mut().filter(|(link, _)| !term.paused.contains_key(link)).filter_map(relay).collect();
+        term.paused.retain(|link, pause| {
+            let Some(has_all) = term.voters.get_mut(link) else { return false };
+            if !is_complete {
+                pause.next = FIRST_SESSION;
+            } else if is_due && ms(now) >= pause.resumes_at {
+                let relay = self.resume(pause, &term.unsent, end.clone(), now);
+                *has_all = relay.end.is_some();
+                relays.push((*link, relay));
+            }
+            !*has_all
+        });
         if is_due {
             (term.relayed_at, term.unsent) = (ms(now), Vec::new());
         }
@@ -264,9 +290,15 @@ impl TouchRecord {
         relays
     }
 
-    /// The length of a relay of the whole record.
-    pub fn relay_bytes_max(&self) -> usize {
-        Touches::bytes_max(self.touches.len())
+    /// The new touches, and the next piece of the record. Only the last piece has the list's end.
+    fn resume(&self, pause: &mut Pause, unsent: &[SessionId], end: ListEnd, now: Instant) -> Touches {
+        let mut rest = self.touches.range(pause.next..).map(|(session, _)| session);
+        let mut relay = self.list(unsent.iter().chain(rest.by_ref().take(RESUMED_SESSIONS)), end, now);
+        if let Some(next) = rest.next() {
+            pause.next = *next;
+            relay.end = None;
+        }
+        relay
     }
 
     /// A relay for `link` is not sent (rule L8). Returns the one to send instead, which ends the completeness of that
@@ -274,7 +306,8 @@ impl TouchRecord {
     pub fn pause_relays(&mut self, link: LinkId, now: Instant) -> Touches {
         if let Some(term) = &mut self.term {
             term.voters.insert(link, false);
-            term.paused.insert(link, ms(now) + PAUSE_MS);
+            let length_ms = term.paused.get(&link).map_or(PAUSE_MS_MIN, |last| PAUSE_MS_MAX.min(4 * last.length_ms));
+            term.paused.insert(link, Pause { length_ms, resumes_at: ms(now) + length_ms, next: FIRST_SESSION });
         }
         Touches { sessions: Vec::new(), end: Some(ListEnd::default()) }
     }
@@ -306,5 +339,33 @@ impl TouchRecord {
             lives
         });
         expired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_a_pause_a_record_comes_in_pieces_and_is_complete_only_with_every_touch() {
+        let (link, at) = (LinkId(1), |ms| Instant(0).plus_ms(ms));
+        let [mut leader, mut voter] = [1, 2].map(|id| TouchRecord::new(ServerId(id), at(0)));
+        leader.begin_term(at(0));
+        leader.on_summary(ServerId(2), Some(link), &voter.summary(at(0)), at(0));
+        leader.coverage.complete_at = Some(0);
+        (-500..500).for_each(|session| leader.touch(SessionId(session), 4_000, at(0)));
+        (0..2).for_each(|_| voter.on_relay(&leader.pause_relays(link, at(0)), at(0), at(0)));
+        let mut relayed_at = Vec::new();
+        for second in 1..40 {
+            let now = at(second * 1000);
+            leader.touch(SessionId(second as i64 - 500), 4_000, now);
+            for (_, relay) in leader.take_relays(|_| true, now) {
+                assert!(relay.sessions.len() <= RESUMED_SESSIONS + 1);
+                voter.on_relay(&relay, now, now);
+                relayed_at.push(second);
+            }
+            assert_eq!(voter.coverage.complete_at.is_some(), voter.touches == leader.touches, "after {second} s");
+        }
+        assert_eq!((relayed_at, voter.touches), (Vec::from_iter(20..40), leader.touches));
     }
 }

@@ -145,7 +145,7 @@ fn a_crowd_expires_behind_a_thin_link() {
 
 #[test]
 fn a_busy_crowds_touches_exceed_a_voters_link() {
-    let plan = Plan { client_count: CROWD.end, backlog_bytes_max: Some(1 << 20), ..wide() };
+    let plan = Plan { client_count: CROWD.end, backlog_bytes_max: None, ..wide() };
     scenario(&plan, "relays have a share of the link", Invariant(74), |s| {
         let [leader, _, far] = s.roles();
         s.connect_to(far)?;
@@ -159,7 +159,7 @@ fn a_busy_crowds_touches_exceed_a_voters_link() {
             })
         };
         keep_busy(s, 40)?;
-        s.within(300, 74, |s| s.write(b"waits for no relay"))?;
+        s.within(1_000, 74, |s| s.write(b"waits for few relays"))?;
         // The far voter's record is old, and must end no session.
         s.stop(leader);
         s.wait(2_500)?;
@@ -200,6 +200,19 @@ fn writes_pile_up_for_an_observers_link() {
         s.place(3, 20, Some(20));
         write_beside(s, s.roles::<1>()[0], 60, 5)?;
         s.within(1_000, 75, |s| s.until("the observer is dropped", |s| !s.serves(3)))
+    });
+}
+
+#[test]
+fn writes_pile_up_for_a_follower_and_an_observer() {
+    let plan = Plan { backlog_bytes_max: Some(100_000), ..with_observers(1) };
+    scenario(&plan, "observers get the memory that followers leave", Invariant(75), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        s.wait(500)?;
+        [follower, 3].into_iter().for_each(|member| s.place(member, 20, Some(20)));
+        (0..80).try_for_each(|_| s.write(&[7; 2_000]))?;
+        s.within(1_000, 75, |s| s.until("only the observer is dropped", |s| !s.serves(3) && s.serves(follower)))
     });
 }
 
