@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_machines::replica::{self, Replica};
-use ringkeeper_machines::shard::{self, Shard, WatchList};
+use ringkeeper_machines::shard::{self, EphemeralList, Shard, WatchList};
 use ringkeeper_state::mail::metrics::{Counter, Metrics};
 use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
 use ringkeeper_wire::base::{Now, limits};
@@ -219,8 +219,18 @@ impl Machines {
 
     /// One shard's part, and its processor time. Between two slices of its watches the shard serves its clients.
     async fn gather_part(&self, number: usize, kind: SurveyKind) -> Result<(ShardReport, Duration), Unanswered> {
-        let (mut part, mut cost) =
-            self.shard_at(number, move |shard, _, _| with_cpu_time(|| shard.report_without_watches(kind))).await?;
+        let begin = move |shard: &mut Shard, _, _: &mut shard::Effects| {
+            with_cpu_time(|| (shard.report_without_lists(kind), EphemeralList::of(shard, kind)))
+        };
+        let ((mut part, ephemerals), mut cost) = self.shard_at(number, begin).await?;
+        if let Some(mut list) = ephemerals {
+            // This thread may share an executor's CPU, so its time counts too.
+            while let (true, took) = with_cpu_time(|| list.copy_slice()) {
+                cost += took;
+                tokio::task::yield_now().await;
+            }
+            list.fill(&mut part);
+        }
         let Some(mut list) = WatchList::of(kind) else { return Ok((part, cost)) };
         loop {
             let slice = move |shard: &mut Shard, _, _: &mut shard::Effects| {

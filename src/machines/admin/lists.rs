@@ -99,7 +99,7 @@ pub(super) fn dump(report: &Report) -> String {
     writeln!(text, "ephemeral nodes dump:\nSessions with Ephemerals ({}):", ephemerals.len()).expect(FITS);
     for (session, paths) in ephemerals {
         writeln!(text, "{session}:").expect(FITS);
-        paths.iter().for_each(|path| writeln!(text, "\t{path}").expect(FITS));
+        paths.iter().for_each(|path| text.extend(["\t", path, "\n"]));
     }
     let mut buckets: BTreeMap<u64, Vec<&ConnReport>> = BTreeMap::new();
     let conns = || report.shards.iter().flat_map(|shard| &shard.connections);

@@ -50,6 +50,8 @@ pub struct TurnBudget {
     /// The visit is over when `spent` gets here.
     visit_end: Cost,
     turn_cost_max: Cost,
+    /// The watch events of this turn, counted for each watcher.
+    events: usize,
     /// Connections with requests that no visit had budget for, oldest first.
     deferred: VecDeque<ConnId>,
 }
@@ -63,6 +65,7 @@ impl TurnBudget {
             spent: 0,
             visit_end: visit_max,
             turn_cost_max: 0,
+            events: 0,
             deferred: VecDeque::new(),
         }
     }
@@ -83,6 +86,12 @@ impl TurnBudget {
     #[inline]
     pub fn charge(&mut self, cost: Cost) {
         self.spent += cost;
+    }
+
+    /// Returns how many watch events this turn has with these.
+    pub fn count_events(&mut self, count: usize) -> usize {
+        self.events += count;
+        self.events
     }
 
     #[inline]
@@ -109,6 +118,7 @@ impl TurnBudget {
     fn begin_turn(&mut self) {
         self.turn_cost_max = self.turn_cost_max.max(self.spent);
         self.spent = 0;
+        self.events = 0;
     }
 
     /// The estimated cost of the most expensive turn so far.
@@ -126,6 +136,9 @@ impl Shard {
         self.clients.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_deferred_work() {
             self.serve_deferred(now, out);
+            if !self.clients.deferred_events.is_empty() {
+                self.changes().send_deferred_events(now, out);
+            }
             if self.clients.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
@@ -163,8 +176,8 @@ impl Shard {
         self.clients.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
     }
 
-    /// Whether work is deferred: requests that have come already, many watches of closed connections, lists for
-    /// four-letter words, or a read barrier to ask for. The driver gets no other notice of it, so its
+    /// Whether work is deferred: requests that have come already, events, many watches of closed connections, lists
+    /// for four-letter words, or a read barrier to ask for. The driver gets no other notice of it, so its
     /// next turn must follow at once.
     #[inline]
     pub fn has_left(&self) -> bool {
@@ -174,6 +187,7 @@ impl Shard {
     /// As [`Shard::has_left`], which is the name in the library's interface.
     pub fn has_deferred_work(&self) -> bool {
         !self.clients.budget.deferred.is_empty()
+            || !self.clients.deferred_events.is_empty()
             || self.clients.watches.forgotten_count() > limits::WATCHES_AT_ONCE
             || self.clients.word_requests.has_work()
             || self.barriers.is_due()

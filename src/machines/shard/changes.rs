@@ -75,45 +75,96 @@ impl ChangeHandler<'_> {
             .get(path)
             .filter(|node| node.acl_id() != AclId::OPEN)
             .map(|node| (node.acl_id(), self.committed.tree.acl_list(node.acl_id()).clone()));
-        let mut full = Vec::new();
-        for watcher in hit {
-            let Some(c) = self.clients.conns.in_slot(*watcher) else { continue };
-            let permits = |list| acl::permits(list, &c.ids, Perms::READ, &self.settings.auth);
-            let may_read = match &list {
-                None => true,
-                Some((_, list)) if list.len() * c.ids.len() <= COMPARISONS_MAX => permits(list),
-                Some((id, list)) => self.events.verdicts.of((*watcher, *id), zxid, || permits(list)),
-            };
-            if !may_read {
-                continue;
+        let defers = self.clients.budget.count_events(hit.len()) >= self.settings.entries_at_once;
+        let (mut place, mut count) = (None, 0);
+        for &watcher in hit {
+            if let Some((id, list)) = &list {
+                let Some(c) = self.clients.conns.at(watcher) else { continue };
+                let permits = || acl::permits(list, &c.ids, Perms::READ, &self.settings.auth);
+                let may_read = match list.len() * c.ids.len() <= COMPARISONS_MAX {
+                    true => permits(),
+                    false => self.events.verdicts.of((watcher, *id), zxid, permits),
+                };
+                if !may_read {
+                    continue;
+                }
             }
-            if is_quiet(c, now.mono) {
+            let deferred = &mut self.clients.deferred_events;
+            if !deferred.has(watcher) {
+                let Some(c) = self.clients.conns.in_slot(watcher) else { continue };
+                if is_quiet(c, now.mono) {
+                    self.liveness.withhold_event(c);
+                }
+                if !(defers && c.is_idle()) {
+                    // Events of changes after the list began come behind the list.
+                    let output = c.output_behind_reply();
+                    let room = output.capacity();
+                    output.extend_from_slice(&self.events.event_scratch);
+                    let needs_check = output.capacity() > room || output.len() > limits::CONN_OUTPUT_MAX_BYTES;
+                    c.stats.sent += 1;
+                    count += 1;
+                    mark_dirty(c, out);
+                    if needs_check {
+                        self.limit_events(watcher, now, out);
+                    }
+                    continue;
+                }
+            }
+            let place = place.get_or_insert_with(|| deferred.store(&self.events.event_scratch));
+            deferred.add(watcher, place.clone());
+            count += 1;
+        }
+        if count > 0 {
+            let bytes = self.events.event_scratch.len() - 4; // the length itself is not counted
+            self.counters.stats.sent += count;
+            self.counters.stats.response_sizes.add(bytes);
+            self.counters.metrics.count_by(Counter::WatchBytes, count * bytes as u64);
+        }
+        while place.is_some() && self.clients.deferred_events.is_full(self.clients.allowance.memory_bytes) {
+            self.send_deferred_events(now, out);
+        }
+    }
+
+    /// Applies the limits for memory after a watcher has got events. One transaction can have gigabytes of them.
+    fn limit_events(&mut self, watcher: Watcher, now: Now, out: &mut Effects) {
+        let Some(c) = self.clients.conns.in_slot(watcher) else { return };
+        let conn = c.id;
+        if c.output_behind_reply().len() > limits::CONN_OUTPUT_MAX_BYTES {
+            return self.clients.abort_for_fault(conn, "client does not read its events", now, out);
+        }
+        self.clients.conns.recount(conn);
+        self.reads().enforce_memory_limit(now, out);
+    }
+
+    /// Copies as many deferred events as a turn can send.
+    #[cold]
+    pub(super) fn send_deferred_events(&mut self, now: Now, out: &mut Effects) {
+        if self.liveness.is_tick_overdue(now.mono) {
+            self.liveness.withhold_expired(self.clients, now.mono);
+        }
+        let (mut watchers, mut bytes) = (0, 0);
+        while let Some(watcher) = self.clients.deferred_events.oldest()
+            && watchers < self.settings.entries_at_once.max(1)
+            && bytes < limits::TURN_SENT_BYTES
+        {
+            if let Some(c) = self.clients.conns.in_slot(watcher).filter(|c| is_quiet(c, now.mono)) {
                 self.liveness.withhold_event(c);
             }
-            // Events of changes after the list began come behind the list.
-            let output = c.output_behind_reply();
-            let room = output.capacity();
-            output.extend_from_slice(&self.events.event_scratch);
-            let (has_grown, is_full) = (output.capacity() > room, output.len() > limits::CONN_OUTPUT_MAX_BYTES);
-            c.stats.sent += 1;
-            self.counters.stats.sent += 1;
-            let bytes = self.events.event_scratch.len() - 4; // the length itself is not counted
-            self.counters.stats.response_sizes.add(bytes);
-            self.counters.metrics.count_by(Counter::WatchBytes, bytes as u64);
-            mark_dirty(c, out);
-            let conn = c.id;
-            if is_full {
-                full.push(conn);
-            }
-            if has_grown {
-                self.clients.conns.recount(conn);
-                // One transaction can have gigabytes of events.
-                self.reads().enforce_memory_limit(now, out);
-            }
+            watchers += 1;
+            bytes += self.send_deferred_events_to(watcher, now, out);
         }
-        for conn in full {
-            self.clients.abort_for_fault(conn, "client does not read its events", now, out);
-        }
+    }
+
+    /// Returns the number of bytes.
+    #[cold]
+    pub(super) fn send_deferred_events_to(&mut self, watcher: Watcher, now: Now, out: &mut Effects) -> usize {
+        let c = self.clients.conns.in_slot(watcher).expect("a closed connection has no deferred events");
+        let before = c.output.len();
+        c.stats.sent += self.clients.deferred_events.take(watcher, |events| c.output.extend_from_slice(events));
+        let bytes = c.output.len() - before;
+        mark_dirty(c, out);
+        self.limit_events(watcher, now, out);
+        bytes
     }
 
     #[inline(always)]

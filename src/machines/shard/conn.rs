@@ -339,6 +339,11 @@ impl Conn {
         self.sliced.is_none() && matches!(self.queue.front(), None | Some(Pending::Submitted(_)))
     }
 
+    /// Whether the connection can get no reply before its next request is taken.
+    pub fn is_idle(&self) -> bool {
+        self.phase == Phase::Live && self.queue.is_empty() && self.sliced.is_none() && !self.is_stalled
+    }
+
     /// Whether a long reply waits for the driver.
     #[inline(always)]
     pub fn is_lending(&self) -> bool {

@@ -36,6 +36,9 @@ impl Shard {
         match self.clients.conns.get(conn).map(|c| (c.phase, needs_lease_check(c, now.mono), c.extras.are_used())) {
             Some((Phase::Live, true, _)) if self.liveness.enforce_lease(&mut self.clients, conn, now, out) => 0,
             Some((Phase::Live, _, has_extras)) => {
+                if self.clients.deferred_events.has(conn.slot) && mark("deferred events precede a request") {
+                    self.changes().send_deferred_events_to(conn.slot, now, out);
+                }
                 if has_extras && let Some(used) = self.continue_oversized(conn, bytes, now, out) {
                     return used;
                 }

@@ -11,6 +11,7 @@
 //!                                                  -> oversized.rs (requests above jute.maxbuffer)
 //!                                                  -> Submit   (writes, sync: to the replica)
 //!   mail  -> commit.rs (changes.rs, then the answer, then the requests that waited behind the answer)
+//!                       deferred_events.rs (the events of a large commit)
 //! ```
 //!
 //! `read_ahead.rs` and `undelivered.rs` deal with clients that take their replies slowly.
@@ -37,6 +38,8 @@ mod committed;
 mod conn;
 mod console;
 mod counters;
+mod deferred_events;
+mod ephemeral_list;
 mod handlers;
 mod handshake;
 mod input;
@@ -88,6 +91,7 @@ pub use conn::java_address;
 use conn::{Conn, Phase, Replies};
 pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 use counters::Counters;
+pub use ephemeral_list::EphemeralList;
 use handshake::Gate;
 use liveness::Liveness;
 use queue::Pending;
@@ -284,6 +288,12 @@ impl Shard {
     /// Whether any client could get a session.
     pub fn serves(&self) -> bool {
         self.gate.service != Service::Nobody
+    }
+
+    /// Whether another shard's write can give this one something to send.
+    #[doc(hidden)]
+    pub fn has_watches(&self) -> bool {
+        !self.clients.watches.is_empty()
     }
 
     /// Counts an event of the driver's.

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use super::clients::{Clients, expires_ms};
 use super::committed::Committed;
 use super::conn::{Conn, Phase};
-use super::{Settings, Shard, WatchList};
+use super::{EphemeralList, Settings, Shard, WatchList};
 
 impl Shard {
     /// The znodes as far as they are committed.
@@ -32,6 +32,14 @@ impl Shard {
 
     /// As [`Shard::report`], for a caller who makes the [`WatchList`] in slices.
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
+        let mut report = self.report_without_lists(kind);
+        EphemeralList::of(self, kind).into_iter().for_each(|list| list.fill(&mut report));
+        report
+    }
+
+    /// As [`Shard::report_without_watches`], for a caller who makes the [`EphemeralList`] too.
+    #[doc(hidden)]
+    pub fn report_without_lists(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
                 self.clients.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
@@ -86,11 +94,6 @@ impl Committed {
             approximate_data_size_bytes: self.tree.approximate_data_size(),
             ..TreeReport::default()
         };
-        if kind == SurveyKind::Dump {
-            let owners = self.tree.sessions_with_ephemerals();
-            report.ephemerals =
-                owners.map(|session| (session, self.tree.ephemerals_of(session).map(Box::from).collect())).collect();
-        }
         if kind == SurveyKind::Metrics {
             let unset = ringkeeper_state::tree::Usage { count: 0, bytes: 0 };
             report.quotas = self

@@ -2,7 +2,7 @@
 //! the same question share one.
 //!
 //! Only one survey for a list runs at a time, followed by a cooldown in proportion to the list's length. Watches are
-//! copied and rendered in slices.
+//! copied and rendered in slices. Ephemerals are copied in slices.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::conn::Phase;
 use super::handlers::WordHandler;
 use super::watch_list::{PATH_BYTES, WatchList};
 use super::word_replies::WordReplies;
-use super::{Effects, Shard, mark_dirty};
+use super::{Effects, EphemeralList, Shard, mark_dirty};
 use crate::admin::{self, KeeperWord, WatchText, Word};
 
 /// A line takes about a microsecond to make, so a flood of callers gets a tenth of a core.
@@ -34,15 +34,21 @@ pub(super) struct WordRequests {
     coalesced: Vec<(ConnId, SurveyKind, Vec<ConnId>)>,
     /// The lists that have been asked for, and when each may be asked for again.
     cooldowns: Vec<(SurveyKind, Instant)>,
-    /// This shard's parts in surveys of watches, with their tickets. Only the first is being made.
-    parts: VecDeque<(u64, SurveyKind, WatchList)>,
+    /// This shard's parts in surveys of long lists, with their tickets. Only the first is being made.
+    parts: VecDeque<(u64, SurveyKind, List)>,
     rendering: VecDeque<RenderJob>,
     /// Paths of rendered reports. They are freed in slices, because millions of them take seconds.
     garbage: Vec<Vec<Box<str>>>,
     pub replies: WordReplies,
-    /// The memory of `rendering` and `replies` at the last recount. A list in `parts` limits itself to the memory that
+    /// The memory of `rendering` and `replies` at the last recount. A list of watches limits itself to the memory that
     /// is left.
     pub bytes: usize,
+}
+
+#[derive(Debug)]
+enum List {
+    Watches(WatchList),
+    Ephemerals(EphemeralList),
 }
 
 #[derive(Debug)]
@@ -78,7 +84,9 @@ impl WordRequests {
 
     fn discard(&mut self, report: Arc<Report>) {
         for shard in Arc::into_inner(report).into_iter().flat_map(|report| report.shards) {
-            let lists = shard.watches.into_iter().map(|(_, paths)| paths).chain([shard.watched_paths]);
+            let ephemerals = shard.tree.into_iter().flat_map(|tree| tree.ephemerals);
+            let lists =
+                shard.watches.into_iter().chain(ephemerals).map(|(_, paths)| paths).chain([shard.watched_paths]);
             self.garbage.extend(lists.filter(|paths| !paths.is_empty()));
         }
     }
@@ -206,7 +214,7 @@ impl WordHandler<'_> {
 impl Shard {
     /// The replica wants this shard's part in a survey.
     pub(super) fn on_survey(&mut self, ticket: u64, kind: SurveyKind, out: &mut Effects) {
-        match WatchList::of(kind) {
+        match WatchList::of(kind).map(List::Watches).or_else(|| EphemeralList::of(self, kind).map(List::Ephemerals)) {
             Some(list) => {
                 self.clients.word_requests.parts.push_back((ticket, kind, list));
                 self.copy_slice(out);
@@ -215,21 +223,29 @@ impl Shard {
         }
     }
 
-    fn send_part(&mut self, ticket: u64, kind: SurveyKind, list: Option<WatchList>, out: &mut Effects) {
-        let mut report = Box::new(self.report_without_watches(kind));
-        list.into_iter().for_each(|list| list.fill(&mut report));
+    fn send_part(&mut self, ticket: u64, kind: SurveyKind, list: Option<List>, out: &mut Effects) {
+        let mut report = Box::new(self.report_without_lists(kind));
+        match list {
+            Some(List::Watches(list)) => list.fill(&mut report),
+            Some(List::Ephemerals(list)) => list.fill(&mut report),
+            None => {}
+        }
         out.mail.push(ToReplica::Surveyed { ticket, shard: self.settings.shard, report });
     }
 
     fn copy_slice(&mut self, out: &mut Effects) {
         let Some((ticket, kind, mut list)) = self.clients.word_requests.parts.pop_front() else { return };
-        match self.list_watches(&mut list) {
+        let has_more = match &mut list {
+            List::Watches(list) => self.list_watches(list),
+            List::Ephemerals(list) => list.copy_slice(),
+        };
+        match has_more {
             true => self.clients.word_requests.parts.push_front((ticket, kind, list)),
             false => self.send_part(ticket, kind, Some(list), out),
         }
     }
 
-    /// Does one slice each of copying watches, rendering a text, and freeing paths.
+    /// Does one slice each of copying a list, rendering a text, and freeing paths.
     #[cold]
     pub(super) fn work_on_lists(&mut self, now: Now, out: &mut Effects) {
         self.copy_slice(out);

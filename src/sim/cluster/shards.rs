@@ -247,7 +247,10 @@ impl<M: Machine> Cluster<M> {
             if link.closing || out.close.iter().any(|close| close.conn == conn) {
                 continue; // Its watches have ended with it.
             }
-            link.checker.on_turn(&context).map_err(on_link)?;
+            // Otherwise the next turn follows at once, and may bring deferred events.
+            if !server.shards[shard].has_left() {
+                link.checker.on_turn(&context).map_err(on_link)?;
+            }
         }
         Ok(())
     }

@@ -41,7 +41,17 @@ impl Tree {
 
     /// The paths of the session's ephemerals, in no order to rely on. Takes some nanoseconds for each.
     pub fn list_ephemerals(&self, session: SessionId) -> Listing {
-        let places: Vec<u32> = self.ephemerals.get(&session).into_iter().flatten().copied().collect();
+        self.list_paths(self.ephemerals.get(&session).into_iter().flatten().copied().collect())
+    }
+
+    /// The sessions that own ephemerals with their counts, and the paths of one session after the other.
+    #[doc(hidden)]
+    pub fn list_all_ephemerals(&self) -> (Vec<(SessionId, usize)>, Listing) {
+        let owners = self.ephemerals.iter().map(|(session, slots)| (*session, slots.len())).collect();
+        (owners, self.list_paths(self.ephemerals.values().flatten().copied().collect()))
+    }
+
+    fn list_paths(&self, places: Vec<u32>) -> Listing {
         Listing { slots: self.slab.freeze(), places: Places::Each(places.into_iter()), start: 0 }
     }
 }

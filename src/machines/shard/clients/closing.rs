@@ -115,6 +115,7 @@ impl Clients {
         }
         self.keeper_requests.remove(&conn);
         self.watches.forget(conn.slot);
+        self.deferred_events.take(conn.slot, |_| {});
         self.paused.remove(&conn.slot);
         self.blocked.remove(&conn);
         self.word_requests.replies.forget(conn);

@@ -15,6 +15,7 @@ use crate::shard::Settings;
 use crate::shard::allowance::AllowanceShare;
 use crate::shard::budget::TurnBudget;
 use crate::shard::conn::{Conn, Phase, Slots};
+use crate::shard::deferred_events::DeferredEvents;
 use crate::shard::keeper_writes::KeeperRequests;
 use crate::shard::outstanding::Outstanding;
 use crate::shard::sasl::{Authenticator, Login};
@@ -24,6 +25,7 @@ use crate::shard::words::WordRequests;
 pub(super) struct Clients {
     pub conns: Slots,
     pub watches: WatchTable,
+    pub deferred_events: DeferredEvents,
     pub outstanding: Outstanding,
     /// This shard's share of the limits for clients.
     pub allowance: AllowanceShare,
@@ -59,6 +61,7 @@ impl Clients {
         Clients {
             conns: Slots::default(),
             watches: WatchTable::new(secret),
+            deferred_events: DeferredEvents::default(),
             outstanding: Outstanding::new(settings),
             allowance: AllowanceShare::new(settings),
             budget: TurnBudget::new(settings.visit_nanos, settings.turn_nanos),

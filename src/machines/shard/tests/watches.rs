@@ -1,11 +1,12 @@
 //! Watches, from the request to the event on the wire.
 
-use ringkeeper_wire::base::{Acl, Id, Perms, SessionId};
+use ringkeeper_state::mail::ToShard;
+use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId, limits};
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
 
-fn events(rig: &mut Rig, conn: ringkeeper_wire::base::ConnId) -> Vec<(i32, String)> {
+fn events(rig: &mut Rig, conn: ConnId) -> Vec<(i32, String)> {
     let output = rig.output(conn);
     frames(&output).iter().filter(|frame| frame.xid == -1).map(Frame::event).collect()
 }
@@ -188,4 +189,50 @@ fn a_thousand_watchers_are_told_with_one_encoding() {
     for conn in conns {
         assert_eq!(events(&mut rig, conn), [(3, "/hot".to_owned())]);
     }
+}
+
+/// `count` creations in one batch, below as many watchers. The odd ones watch the parent's children, the others all.
+fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
+    rig.commit(&create("/p", b""));
+    let watchers: Vec<_> = (0..count).map(|_| rig.connect()).collect();
+    for (number, conn) in watchers.iter().enumerate() {
+        rig.send(*conn, &add_watch(1, "/p", i32::from(number % 2 == 0)));
+        rig.output(*conn);
+    }
+    let entries = (0..count).map(|number| rig.entry(SessionId(0x77), &create(&format!("/p/{number}"), b""), None));
+    let batch = ToShard::Batch(entries.collect());
+    rig.shard.on_mail(batch, rig.now, &mut rig.out);
+    watchers
+}
+
+#[test]
+fn the_events_that_a_turn_copies_do_not_grow_with_the_commit() {
+    for count in [400, 1200] {
+        let mut rig = Rig::new();
+        let watchers = fan_out(&mut rig, count);
+        let copied = |rig: &mut Rig| watchers.iter().map(|conn| rig.shard.output(*conn).len()).sum::<usize>();
+        assert!(copied(&mut rig) < limits::ENTRIES_AT_ONCE * 40);
+        while rig.shard.has_left() {
+            let before = copied(&mut rig);
+            rig.shard.on_turn_end(rig.now, &mut rig.out);
+            assert!(copied(&mut rig) - before < limits::TURN_SENT_BYTES + count * 40);
+        }
+        let expected = [(0..count).map(|number| (1, format!("/p/{number}"))).collect(), vec![(4, "/p".into()); count]];
+        for (number, conn) in watchers.iter().enumerate() {
+            assert_eq!(events(&mut rig, *conn), expected[number % 2]);
+        }
+    }
+}
+
+#[test]
+fn deferred_events_precede_the_next_reply_and_end_with_their_connection() {
+    let mut rig = Rig::with(|settings| settings.entries_at_once = 1);
+    let watchers = fan_out(&mut rig, 3);
+    rig.shard.on_bytes(watchers[2], &exists(2, "/p/2", false), rig.now, &mut rig.out);
+    assert_eq!(heads(&rig.output(watchers[2])), [(-1, 0), (-1, 0), (-1, 0), (2, 0)]);
+    rig.shard.on_hangup(watchers[1], &mut rig.out);
+    let successor = rig.accept();
+    rig.end_turn();
+    assert_eq!((successor.slot, rig.output(successor).len()), (watchers[1].slot, 0));
+    assert_eq!((events(&mut rig, watchers[0]).len(), events(&mut rig, watchers[2]).len()), (3, 0));
 }

@@ -1,7 +1,7 @@
 //! Four-letter words. The test plays the replica's part of the survey.
 
-use ringkeeper_state::mail::{HostFacts, ReplicaReport, ToReplica, ToShard};
-use ringkeeper_wire::base::ConnId;
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, SurveyKind, ToReplica, ToShard};
+use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId, limits};
 
 use super::rig::*;
 use crate::admin::{Survey, Whitelist};
@@ -180,4 +180,27 @@ fn an_unread_answer_counts_as_memory_and_goes_before_any_session() {
     rig.shard.clients.allowance.memory_bytes = before + 1000;
     rig.end_turn();
     assert_eq!([caller, watchers[0], watchers[1]].map(|conn| rig.is_closed(conn)), [true, false, false]);
+}
+
+#[test]
+fn dump_copies_the_ephemerals_of_one_moment_in_slices() {
+    for slices in [2, 6] {
+        let mut rig = Rig::new();
+        let owners = [SessionId(1), SessionId(2)];
+        let mut expected = owners.map(|session| (session, Vec::<Box<str>>::new()));
+        for number in 0..slices * limits::WATCHES_AT_ONCE {
+            let path = format!("/{number}");
+            let acl = [Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }];
+            let entry = rig.entry(owners[number % 2], &create_with(&path, b"", &acl, true), None);
+            rig.deliver(vec![entry]);
+            expected[number % 2].1.push(path.into());
+        }
+        expected.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
+        rig.shard.on_mail(ToShard::Survey { ticket: 1, kind: SurveyKind::Dump }, rig.now, &mut rig.out);
+        (0..slices).for_each(|_| rig.shard.on_turn_end(rig.now, &mut rig.out));
+        assert!(rig.mail().is_empty());
+        rig.commit(&delete("/1"));
+        let Some(ToReplica::Surveyed { report, .. }) = rig.mail().pop() else { panic!("the list is not finished") };
+        assert_eq!(report.tree.unwrap().ephemerals, expected);
+    }
 }

@@ -15,6 +15,7 @@ mod promises;
 mod round_trips;
 mod script;
 mod sessions;
+mod turns;
 
 use ringkeeper_wire::marks;
 

@@ -1,0 +1,21 @@
+//! Work that a shard spreads over several turns.
+
+use super::script::set;
+use super::*;
+use crate::protocol::Op;
+
+#[test]
+fn a_read_comes_while_its_clients_event_is_deferred() {
+    scenario(&Plan { first_slice: 0, ..calm() }, "deferred events precede a request", Invariant(9), |s| {
+        let [leader, home] = s.roles();
+        s.dial_member(0, leader, 40_000)?;
+        s.connect_to(home)?;
+        s.wait(50)?;
+        s.request(Op::GetData { path: "/".into(), watch: true })?;
+        // The shard then finds the commit and the read in one turn.
+        let until = s.now + 20_000;
+        s.members[home].server.as_mut().unwrap().stopped_until[0] = until;
+        s.ask(0, vec![set(b"fires the watch")]);
+        s.request(Op::GetData { path: "/".into(), watch: false })
+    });
+}
