@@ -44,6 +44,10 @@ pub struct ClientSockets {
     conns: Vec<Option<Conn>>,
     /// Connections whose socket may have bytes. Each is here at most once (`Conn::queued`).
     ready: Vec<ConnId>,
+    /// Connections that their clients have just closed. A few of them become `ready` in each turn.
+    ending: VecDeque<ConnId>,
+    /// The connections that were opened since the last `read`.
+    opened: usize,
     /// Paused connections that their clients have closed. Each tick looks at them again.
     ended_unread: Vec<ConnId>,
     /// Connections with output for which this turn had no time.
@@ -167,6 +171,9 @@ struct Closing {
 /// at once, the others do not wait for all of them.
 const CLOSES_PER_TURN: usize = 16;
 
+/// The same for sockets that their clients have closed, which take fewer calls.
+const ENDS_PER_TURN: usize = 2 * CLOSES_PER_TURN;
+
 /// How long a silent connection may hold a spare descriptor.
 const SPARE_MS: u64 = 1_000;
 
@@ -192,6 +199,8 @@ impl ClientSockets {
         Ok(ClientSockets {
             conns: Vec::new(),
             ready: Vec::new(),
+            ending: VecDeque::new(),
+            opened: 0,
             ended_unread: Vec::new(),
             unsent: Vec::new(),
             held: Held::new()?,
@@ -226,6 +235,7 @@ impl ClientSockets {
     ) {
         let Arrival { stream, peer, tls_mode, is_spare } = arrival;
         let id = machine.on_accept(peer, now, out);
+        self.opened += 1;
         let slot = id.slot as usize;
         if self.conns.len() <= slot {
             self.conns.resize_with(slot + 1, || None);
@@ -282,7 +292,10 @@ impl ClientSockets {
             }
             if ready.readable {
                 conn.readable = true;
-                self.enqueue(id);
+                match ready.ended {
+                    true => self.ending.push_back(id),
+                    false => self.enqueue(id),
+                }
             }
             if ready.ended {
                 self.vacate(id);
@@ -317,6 +330,11 @@ impl ClientSockets {
         out: &mut Effects,
         mut take_mail: impl FnMut(&mut M, &mut Effects) -> bool,
     ) -> bool {
+        // Ends keep pace with arrivals, so that their sockets cannot pile up.
+        for _ in 0..ENDS_PER_TURN + std::mem::take(&mut self.opened) {
+            let Some(id) = self.ending.pop_front() else { break };
+            self.enqueue(id);
+        }
         if self.ready.is_empty() {
             return false;
         }
@@ -380,7 +398,7 @@ impl ClientSockets {
 
     /// Whether some connection waits to be read on.
     fn has_ready(&self) -> bool {
-        !self.ready.is_empty()
+        !(self.ready.is_empty() && self.ending.is_empty())
     }
 
     /// Carries out all effects in `out` except the mail.
