@@ -44,6 +44,7 @@ def test_each_executor_shows_its_work(ensemble):
         wait_for("the batches are counted", lambda: scrape("mailbox_wait_seconds_count")[1] >= 50, 30)
         wait_for("the connections are counted", lambda: sum(scrape("connections")) == 2, 30)
         assert scrape("busy_seconds_total")[1] > 0 and scrape("mailbox_wait_seconds_sum")[1] > 0
+        assert scrape("turn_seconds_count")[1] >= 50
     wait_for("they are gone", lambda: scrape("connections") == [0, 0], 30)
 
 

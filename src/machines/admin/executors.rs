@@ -22,6 +22,13 @@ pub struct Work {
     pub mail_batches: u64,
     /// The sum over those batches.
     pub mail_wait: Duration,
+    /// The turns that make up `busy`, by [`Work::TURN_MICROS`]. The last are longer than all bounds.
+    pub turns: [u64; Work::TURN_MICROS.len() + 1],
+}
+
+impl Work {
+    /// The upper bounds in the histogram of turns.
+    pub const TURN_MICROS: [u64; 8] = [100, 500, 2_000, 5_000, 20_000, 50_000, 200_000, 1_000_000];
 }
 
 impl ExecutorLoad {
@@ -31,5 +38,6 @@ impl ExecutorLoad {
         self.total.busy += recent.busy;
         self.total.mail_batches += recent.mail_batches;
         self.total.mail_wait += recent.mail_wait;
+        self.total.turns.iter_mut().zip(recent.turns).for_each(|(total, count)| *total += count);
     }
 }

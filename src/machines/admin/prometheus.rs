@@ -10,7 +10,7 @@ use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
 use ringkeeper_state::mail::{HostFacts, Report, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
-use super::executors::ExecutorLoad;
+use super::executors::{ExecutorLoad, Work};
 use super::gauges::{GAUGES, GaugeInputs, OWN_GAUGES, QUOTA_GAUGES, by_namespace};
 use super::monitor::{CoreMetrics, PER_NAMESPACE};
 
@@ -26,7 +26,7 @@ const MEDIAN: &[f64] = &[0.5];
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Metric {
     pub name: &'static str,
-    /// `gauge`, `counter` or `summary`.
+    /// `gauge`, `counter`, `summary` or `histogram`.
     pub kind: &'static str,
     pub help: &'static str,
 }
@@ -54,6 +54,18 @@ fn executors(loads: &[ExecutorLoad]) -> Page {
     for ExecutorLoad { name, total, .. } in loads {
         page.sample("_count", &[("executor", name)], total.mail_batches);
         page.sample("_sum", &[("executor", name)], total.mail_wait.as_secs_f64());
+    }
+    let help = "length of one turn of an executor's event loop; new requests wait for its end";
+    page.family("ringkeeper_executor_turn_seconds", "histogram", help);
+    for ExecutorLoad { name, total, .. } in loads {
+        let bounds = Work::TURN_MICROS.iter().map(|micros| (*micros as f64 / 1e6).to_string());
+        let mut count = 0;
+        for (bound, turns) in bounds.chain(["+Inf".to_owned()]).zip(total.turns) {
+            count += turns;
+            page.sample("_bucket", &[("executor", name), ("le", &bound)], count);
+        }
+        page.sample("_count", &[("executor", name)], count);
+        page.sample("_sum", &[("executor", name)], total.busy.as_secs_f64());
     }
     page
 }

@@ -143,7 +143,7 @@ impl DiskPort {
         out.extend(self.checks.take_news());
     }
 
-    /// The driver calls this at the end of each turn.
+    /// The driver calls this between two turns, unless it sleeps: no request can wake a thread that has yielded.
     ///
     /// If the journal's thread takes long, yields this CPU to it. The thread may be waiting for the CPU, not for the
     /// disk: if it has used up its share when the disk answers, the scheduler lets it run only at the next tick,

@@ -180,8 +180,13 @@ struct SchedAttr {
 /// The shortest time slice that Linux gives to an ordinary thread, in nanoseconds.
 const SLICE_NS: u64 = 100_000;
 
-/// Asks the scheduler to run the calling thread soon and briefly. Older kernels accept this without an effect.
+/// Asks the scheduler to run the calling thread soon and briefly. Older kernels accept this without an effect. A
+/// policy that the operator has chosen, as with `chrt`, stays.
 pub fn ask_for_short_slices() {
+    // SAFETY: sched_getscheduler(2) takes no pointer; 0 is the calling thread.
+    if unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) } > libc::SCHED_OTHER.into() {
+        return;
+    }
     let nice = rustix::process::getpriority_process(None).unwrap_or(0);
     let attr = SchedAttr {
         size: size_of::<SchedAttr>() as u32,
@@ -198,6 +203,6 @@ pub fn ask_for_short_slices() {
     let result = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attr, 0) };
     if result != 0 {
         let error = io::Error::last_os_error();
-        tracing::debug!(%error, "the journal's thread keeps ordinary time slices");
+        tracing::debug!(%error, "a thread keeps ordinary time slices");
     }
 }

@@ -10,7 +10,8 @@
 //!
 //! All shards of a server agree: after a client got the answer to its write, every later read sees this write, on any
 //! shard. So a committed transaction gets into the mailboxes of all shards at once, before any answer about it is sent.
-//! And a shard reads its mailbox after it has received a request and before it serves it.
+//! And a shard reads its mailbox after it has received a request and before it serves it. So a shard without
+//! watches need not be woken for the writes of other shards' clients.
 //!
 //! The driver is the only work of its thread. It sleeps in the poller, with one system call. A sleep in glommio's
 //! reactor takes a dozen, and a member is woken four times for a write.
@@ -30,8 +31,9 @@ use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, Zxid, limits};
 use super::engine::{Engine, Interest, Ready, Timer};
 use super::kerberos::Logins;
 use super::machines::{MachineCalls, ReplicaMachine, ShardMachine};
-use super::mailbox::{Inbox, Route, send_together, take_waits};
+use super::mailbox::{Inbox, QUIET_WORK_MAX, Route, push_quiet, send_together, set_attentive, take_waits};
 use super::meter::Meter;
+use super::stalls::{self, Stalls};
 use super::stop::{Phase, Stop};
 use super::wake::Wake;
 use crate::clients::accept::{Acceptor, Arrival};
@@ -126,6 +128,7 @@ pub struct Driver<S, R> {
     /// The last zxid that was logged when all shards had sent their last mail. It covers the last requests of clients.
     last_taken_in: Option<Zxid>,
     closing_since: Option<Instant>,
+    stalls: Stalls,
 }
 
 /// How much of the poller's news this turn has taken in.
@@ -205,6 +208,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             saw_all_quiet: false,
             last_taken_in: None,
             closing_since: None,
+            stalls: Stalls::default(),
         })
     }
 
@@ -219,6 +223,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             if meter.is_due(now.mono) {
                 self.publish_load(&mut meter, now.mono);
             }
+            self.stalls.begin_turn(now.mono);
             let busy = self.turn(now, phase);
             if self.has_ended(now, phase) {
                 return;
@@ -228,13 +233,16 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             }
             let may_spin = now.mono.micros_since(busy_at) < self.spin_micros;
             if busy || !may_spin {
-                meter.on_busy(now.mono, clock::mono());
-            }
-            if let Some(replica) = &self.replica {
-                replica.disk.end_turn();
+                let end = clock::mono();
+                meter.on_busy(now.mono, end);
+                if let Some(stall) = self.stalls.end_turn(now.mono, end) {
+                    stall.log();
+                }
             }
             if !(self.work_left || may_spin) {
                 self.wait(phase);
+            } else if let Some(replica) = &self.replica {
+                replica.disk.end_turn();
             }
         }
     }
@@ -286,6 +294,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 self.shard_mail.drain(..).chain(remote).map(|mail| machine.on_mail(mail, now, out)).count() > 0
             };
             busy |= take_mail(machine, out);
+            if busy {
+                self.stalls.end_stage(stalls::COMMITS, clock::mono());
+            }
             calls.run(machine, now, out);
             read_all = !quiescing && to_replica.has_room() && self.replica_backlog.is_empty();
             if read_all {
@@ -293,8 +304,12 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 sockets.run_handshakes(machine, &mut self.engine, now, out);
                 machine.on_turn_end(now, out);
             }
+            self.stalls.end_stage(stalls::REQUESTS, clock::mono());
         }
-        self.on_tick(now, polled == Polled::All && read_all);
+        if self.tick_due || self.shard_tick_due {
+            self.on_tick(now, polled == Polled::All && read_all);
+            self.stalls.end_stage(stalls::TIMERS, clock::mono());
+        }
         if phase == Phase::Leaving
             && self.replica.as_mut().is_some_and(|it| it.machine.leave(now, &mut self.replica_out))
         {
@@ -393,7 +408,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 log.on_tick(replica.machine.is_short_of_room(), |is_lost| replica.machine.take_writer_notes(is_lost));
             }
         }
-        self.shard_tick_due |= due;
+        self.shard_tick_due |= due && self.shard.is_some();
         if self.shard_tick_due
             && read_all
             && let Some(shard) = &mut self.shard
@@ -464,6 +479,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 shard.machine.on_mail(mail, now, &mut self.shard_out);
             }
         }
+        self.stalls.end_stage(stalls::REPLICATION, clock::mono());
         busy
     }
 
@@ -578,6 +594,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
 
     /// Blocks the thread until a descriptor or another executor has news.
     fn wait(&mut self, phase: Phase) {
+        if let Some(ShardSide { machine, from_replica: Some(inbox), .. }) = &mut self.shard {
+            set_attentive(inbox, machine.has_watches());
+        }
         self.wake.prepare_to_sleep();
         // This check comes after the executor was marked as asleep, so any later news wakes it.
         if !(self.has_news(phase) || self.send_mail()) {
@@ -624,7 +643,10 @@ impl ShardMail {
     pub fn push(&mut self, to: ShardId, mail: ToShard) {
         match &mut self.routes[usize::from(to.0)] {
             Route::Local => self.local.push(mail),
-            Route::Remote(outbox) => outbox.push(mail),
+            Route::Remote(outbox) => match quiet_work(&mail, to) {
+                Some(work) => push_quiet(outbox, mail, work),
+                None => outbox.push(mail),
+            },
         }
     }
 
@@ -650,6 +672,14 @@ impl ShardMail {
         let waiting = |route: &Route<ToShard>| if let Route::Remote(outbox) = route { outbox.backlog() } else { 0 };
         self.routes.iter().map(waiting).max().unwrap_or(0)
     }
+}
+
+/// The work of a short batch that answers none of the shard's clients. `None` for all other mail.
+fn quiet_work(mail: &ToShard, shard: ShardId) -> Option<usize> {
+    let ToShard::Batch(entries) = mail else { return None };
+    let is_quiet = entries.len() < QUIET_WORK_MAX
+        && entries.iter().filter_map(|entry| entry.answer.as_ref()).all(|answer| answer.to.shard != shard);
+    is_quiet.then(|| entries.iter().map(|entry| entry.changes.len().max(1)).sum())
 }
 
 /// Gives the replica the mail of shards, for [`ORDERING_MAX`] at most.

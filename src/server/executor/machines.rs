@@ -43,6 +43,10 @@ pub trait ShardMachine: Send + 'static {
     fn serves(&self) -> bool {
         true
     }
+    /// If not, a commit that answers none of its clients may wait in its mailbox until the next request or tick.
+    fn has_watches(&self) -> bool {
+        true
+    }
     fn count(&mut self, _counter: Counter) {}
     fn on_refused(&mut self, _peer: IpAddr, _reason: &str, _now: Now) {
         self.count(Counter::ConnectionRejected);
@@ -140,6 +144,9 @@ pub trait ReplicaMachine: Send + 'static {
 }
 
 impl ShardMachine for shard::Shard {
+    fn has_watches(&self) -> bool {
+        self.has_watches()
+    }
     fn serves(&self) -> bool {
         self.serves()
     }

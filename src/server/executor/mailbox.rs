@@ -13,6 +13,9 @@
 //!
 //! [`send_together`] delivers to several receivers at the same moment. So when one receiver has told a client about a
 //! message, the client finds it at any other receiver, too: it is in that one's mailbox already.
+//!
+//! A *quiet* message ([`push_quiet`]) is delivered like any other, but its receiver may sleep on. The receiver is woken
+//! only if it is [attentive](set_attentive), or when the quiet messages in its mailbox amount to [`QUIET_WORK_MAX`].
 
 use std::collections::VecDeque;
 use std::sync::PoisonError;
@@ -22,6 +25,9 @@ use super::sync::atomic::AtomicUsize;
 use super::sync::atomic::Ordering::{Acquire, Release};
 use super::sync::{Arc, Mutex, MutexGuard};
 use super::wake::Wake;
+
+/// In changes of znodes. A shard applies them before its next read, at about half a microsecond each.
+pub const QUIET_WORK_MAX: usize = 32;
 
 struct Shared<T> {
     state: Mutex<Mail<T>>,
@@ -36,8 +42,11 @@ struct Mail<T> {
     queue: Vec<T>,
     /// The sender has more messages, and must be woken when there is room.
     starved: bool,
-    /// When the oldest message of the queue was delivered.
+    /// When the receiver was first woken for this queue.
     since: Option<Instant>,
+    /// The work of the queue's quiet messages.
+    quiet_work: usize,
+    is_attentive: bool,
 }
 
 impl<T> Shared<T> {
@@ -52,6 +61,14 @@ pub struct Outbox<T> {
     shared: Arc<Shared<T>>,
     batch: VecDeque<T>,
     blocked: bool,
+    /// The quiet messages of the batch.
+    quiet: Quiet,
+}
+
+#[derive(Default)]
+struct Quiet {
+    count: usize,
+    work: usize,
 }
 
 /// The receiving end.
@@ -59,20 +76,22 @@ pub struct Inbox<T> {
     shared: Arc<Shared<T>>,
     spare: Vec<T>,
     waits: (u64, Duration),
+    /// As in [`Mail`], to be read without the lock.
+    is_attentive: bool,
 }
 
 /// A mailbox for at most `capacity` undelivered messages, from the executor of `sender` to that of `receiver`.
 pub fn mailbox<T>(capacity: usize, sender: &Arc<Wake>, receiver: &Arc<Wake>) -> (Outbox<T>, Inbox<T>) {
     assert!(capacity > 0);
     let shared = Arc::new(Shared {
-        state: Mutex::new(Mail { queue: Vec::new(), starved: false, since: None }),
+        state: Mutex::new(Mail { queue: Vec::new(), starved: false, since: None, quiet_work: 0, is_attentive: true }),
         waiting: AtomicUsize::new(0),
         capacity,
         receiver: receiver.clone(),
         sender: sender.clone(),
     });
-    let outbox = Outbox { shared: shared.clone(), batch: VecDeque::new(), blocked: false };
-    (outbox, Inbox { shared, spare: Vec::new(), waits: Default::default() })
+    let outbox = Outbox { shared: shared.clone(), batch: VecDeque::new(), blocked: false, quiet: Quiet::default() };
+    (outbox, Inbox { shared, spare: Vec::new(), waits: Default::default(), is_attentive: true })
 }
 
 impl<T> Outbox<T> {
@@ -87,6 +106,7 @@ impl<T> Outbox<T> {
             self.blocked = false;
             return 0;
         }
+        self.quiet = Quiet::default();
         let mut state = self.shared.lock();
         let room = self.shared.capacity.saturating_sub(state.queue.len());
         let count = room.min(self.batch.len());
@@ -114,36 +134,62 @@ impl<T> Outbox<T> {
     }
 }
 
+/// As [`Outbox::push`], for a message for which [`send_together`] need not wake the receiver.
+pub fn push_quiet<T>(outbox: &mut Outbox<T>, message: T, work: usize) {
+    outbox.push(message);
+    outbox.quiet.count += 1;
+    outbox.quiet.work += work;
+}
+
+/// Whether quiet messages wake this receiver from now on. It must look for mail once more before it sleeps.
+pub fn set_attentive<T>(inbox: &mut Inbox<T>, is_attentive: bool) {
+    if std::mem::replace(&mut inbox.is_attentive, is_attentive) != is_attentive {
+        inbox.shared.lock().is_attentive = is_attentive;
+    }
+}
+
 /// Delivers the batches of all outboxes at the same moment. If one of them does not fit, none is delivered, and these
-/// outboxes are blocked. Wakes the receivers that got messages. Returns the number of delivered messages.
+/// outboxes are blocked. Receivers that got only quiet messages are woken last. Returns the number of messages.
 ///
 /// All mailboxes are locked meanwhile. So when one receiver has its message, the mailboxes of the others show theirs
 /// ([`Inbox::has_mail`]). `tests/loom` checks this in every order of threads.
 pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>>) -> usize {
     let mut round: Vec<_> = outboxes
         .filter(|outbox| !outbox.batch.is_empty())
-        .map(|Outbox { shared, batch, blocked }| (&**shared, shared.lock(), batch, blocked))
+        .map(|Outbox { shared, batch, blocked, quiet }| (&**shared, shared.lock(), batch, blocked, quiet))
         .collect();
     let mut fits = true;
-    for (shared, state, batch, _) in &mut round {
+    for (shared, state, batch, ..) in &mut round {
         // A batch that is larger than the mailbox fits if the mailbox is empty. Otherwise it could never be delivered.
         state.starved = !state.queue.is_empty() && state.queue.len() + batch.len() > shared.capacity;
         fits &= !state.starved;
     }
     let mut sent = 0;
-    for (shared, state, batch, blocked) in &mut round {
+    let mut to_wake = VecDeque::new();
+    for (shared, state, batch, blocked, quiet) in &mut round {
         **blocked = !fits;
-        if fits {
-            sent += batch.len();
-            state.queue.extend(batch.drain(..));
-            state.since.get_or_insert_with(Instant::now);
-            shared.waiting.store(state.queue.len(), Release);
+        if !fits {
+            // Its queue may have only quiet messages.
+            to_wake.extend(state.starved.then_some(*shared));
+            continue;
         }
+        let quiet = std::mem::take(*quiet);
+        let is_urgent = quiet.count < batch.len();
+        sent += batch.len();
+        state.queue.extend(batch.drain(..));
+        state.quiet_work += quiet.work;
+        shared.waiting.store(state.queue.len(), Release);
+        if is_urgent {
+            to_wake.push_front(*shared);
+        } else if state.is_attentive || state.quiet_work >= QUIET_WORK_MAX {
+            to_wake.push_back(*shared);
+        } else {
+            continue;
+        }
+        state.since.get_or_insert_with(Instant::now);
     }
-    let receivers: Vec<_> = round.into_iter().map(|(shared, ..)| shared).collect(); // Nothing is locked any more.
-    if fits {
-        receivers.iter().for_each(|shared| shared.receiver.wake());
-    }
+    drop(round); // Nothing is locked any more.
+    to_wake.iter().for_each(|shared| shared.receiver.wake());
     sent
 }
 
@@ -161,8 +207,9 @@ impl<T> Inbox<T> {
             std::mem::swap(&mut state.queue, &mut self.spare);
             self.shared.waiting.store(0, Release);
             let (starved, since) = (std::mem::take(&mut state.starved), state.since.take());
+            state.quiet_work = 0;
             drop(state);
-            self.waits.0 += 1;
+            self.waits.0 += u64::from(since.is_some());
             self.waits.1 += since.map_or(Duration::ZERO, |since| since.elapsed());
             if starved {
                 self.shared.sender.wake();
@@ -172,7 +219,7 @@ impl<T> Inbox<T> {
     }
 }
 
-/// How many batches were drained since the last call, and the sum of their oldest messages' waits.
+/// For how many batches the receiver was woken since the last call, and the sum of their waits.
 pub fn take_waits<T>(inbox: &mut Inbox<T>) -> (u64, Duration) {
     std::mem::take(&mut inbox.waits)
 }
@@ -245,6 +292,23 @@ mod tests {
         );
         assert!(!first.is_blocked() && !idle_end.has_mail());
         assert_eq!((first_end.drain().count(), second_end.drain().count()), (4, 1));
+    }
+
+    #[test]
+    fn quiet_messages_are_visible_at_once_and_wake_only_when_they_add_up_or_block_the_sender() {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        for (capacity, without_wake) in [(1000, QUIET_WORK_MAX - 1), (3, 3)] {
+            let (here, there) = (Wake::new().unwrap(), Wake::new().unwrap());
+            let (mut outbox, mut inbox) = mailbox(capacity, &here, &there);
+            set_attentive(&mut inbox, false);
+            there.prepare_to_sleep();
+            for n in 0..=without_wake {
+                push_quiet(&mut outbox, n, 1);
+                send_together([&mut outbox].into_iter());
+                let rings = poll(&mut [PollFd::new(there.bell(), PollFlags::IN)], Some(&Timespec::default())).unwrap();
+                assert_eq!((inbox.has_mail(), rings == 1), (true, n == without_wake), "message {n}");
+            }
+        }
     }
 
     /// One thread sends, the other receives and sleeps when its mailbox is empty. If a wake were lost, the test would

@@ -28,7 +28,9 @@ impl Meter {
     }
 
     pub fn on_busy(&mut self, from: Instant, to: Instant) {
-        self.work.busy += Duration::from_micros(to.micros_since(from));
+        let micros = to.micros_since(from);
+        self.work.busy += Duration::from_micros(micros);
+        self.work.turns[Work::TURN_MICROS.iter().take_while(|bound| micros > **bound).count()] += 1;
     }
 
     pub fn on_mail(&mut self, (batches, waited): (u64, Duration)) {
@@ -67,5 +69,6 @@ mod tests {
         let load = shown.lock().unwrap();
         assert_eq!((&*load.name, load.connections, load.total.busy.as_millis()), ("replica+shard0", 7, 750));
         assert_eq!((load.recent.time.as_secs(), load.recent.busy.as_millis(), load.recent.mail_batches), (2, 500, 8));
+        assert_eq!(load.total.turns, [0, 0, 0, 0, 0, 0, 0, 3, 0]);
     }
 }

@@ -29,6 +29,7 @@ pub mod mailbox;
 pub mod meter;
 pub(crate) mod pinning;
 pub mod placement;
+mod stalls;
 pub mod stop;
 pub mod sync;
 pub mod wake;

@@ -8,6 +8,7 @@ use glommio::{LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement};
 use io_uring::{IoUring, Probe, opcode};
 
 use super::pinning::pin;
+use crate::disk::journal_thread::ask_for_short_slices;
 
 /// An executor: its CPU, and the state machines that it hosts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -51,6 +52,7 @@ pub fn start(place: &Place, work: impl FnOnce(&'static str) + Send + 'static) ->
     let cpu = place.cpu;
     thread::Builder::new().name(place.name()).spawn(move || {
         cpu.into_iter().for_each(|cpu| pin(None, &[cpu]));
+        ask_for_short_slices(); // So a request takes the CPU from a busy neighbour at once.
         match glommio_executor(cpu) {
             // `work` is the executor's only task, and blocks the thread when it sleeps.
             Some(executor) => executor.run(async { work("glommio") }),

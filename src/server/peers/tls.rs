@@ -381,7 +381,7 @@ impl Peers {
         let mut plain = std::mem::take(&mut handshaker.plain);
         plain.clear();
         let took = conn.transport.decrypt(records, &mut plain);
-        let at = conn.transport.stream.peer_addr();
+        let at = took.as_ref().err().and_then(|_| conn.transport.stream.peer_addr().ok());
         if conn.transport.has_records() {
             self.mark_dirty(id);
         }

@@ -6,7 +6,7 @@
 use loom::model::Builder;
 use loom::thread;
 use ringkeeper_loom::helper::{News, Queue};
-use ringkeeper_loom::mailbox::{Inbox, mailbox, send_together};
+use ringkeeper_loom::mailbox::{Inbox, QUIET_WORK_MAX, mailbox, push_quiet, send_together, set_attentive};
 use ringkeeper_loom::stop::{Phase, Stop};
 use ringkeeper_loom::sync::Arc;
 use ringkeeper_loom::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
@@ -112,6 +112,25 @@ fn what_one_shard_has_answered_every_other_shard_can_see() {
         writers.join().unwrap();
         readers.join().unwrap();
     });
+}
+
+/// A shard gets its first watch while a commit is on its way. Without a watch, much work wakes it too.
+#[test]
+fn a_quiet_message_wakes_a_receiver_that_needs_it() {
+    for (is_attentive, work) in [(true, 1), (false, QUIET_WORK_MAX)] {
+        model(move || {
+            let (here, there) = (Wake::new().unwrap(), Wake::new().unwrap());
+            let (mut outbox, mut inbox) = mailbox(8, &here, &there);
+            set_attentive(&mut inbox, false);
+            let receiver = thread::spawn(move || {
+                set_attentive(&mut inbox, is_attentive);
+                receive(&mut inbox, &there, 1);
+            });
+            push_quiet(&mut outbox, 0, work);
+            send_together([&mut outbox].into_iter());
+            receiver.join().unwrap();
+        });
+    }
 }
 
 /// Two shards send, the replica sleeps once for both: only one of them rings.

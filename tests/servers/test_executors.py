@@ -1,0 +1,23 @@
+"""Which executors a write wakes."""
+
+import re
+import time
+from pathlib import Path
+
+SHARDS, WRITES, TICKS_A_SECOND = 8, 400, 20
+
+
+def sleeps(server):
+    tasks = [it for it in Path(f"/proc/{server.process.pid}/task").iterdir() if (it / "comm").read_text().startswith("shard")]
+    return sum(int(re.search(r"\nvoluntary\S+\s+(\d+)", (it / "status").read_text())[1]) for it in tasks)
+
+
+def test_idle_shards_sleep_through_a_write_and_show_it_at_once(ensemble):
+    server = ensemble(1, settings=f"ringkeeper.shards={SHARDS}\nringkeeper.pin=false\n")[1]
+    with server.connect() as writer, server.connect() as reader:
+        began, before = time.monotonic(), sleeps(server)
+        for number in range(WRITES):
+            writer.create(f"/{number}")
+            assert reader.exists(f"/{number}")
+        wakes = sleeps(server) - before - (time.monotonic() - began) * TICKS_A_SECOND * SHARDS
+    assert wakes < 5 * WRITES  # Two requests and one answer; the other shards would add seven.
