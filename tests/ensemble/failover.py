@@ -144,7 +144,7 @@ def prepared(cluster):
 
 
 def kill(options):
-    with Cluster(options.voters, tick=options.tick) as cluster:
+    with Cluster(options.voters, tick=options.tick, heap="production") as cluster:
         prepared(cluster)
         return figures("leader killed", [away(
             cluster, lambda leader: leader.kill(), lambda leader: leader.launch(), 60) for _ in range(options.kills)])
@@ -166,7 +166,7 @@ def longest_wait(cluster):
 
 
 def large(options):
-    with Cluster(options.voters, tick=options.tick, init=60, heap="3g") as cluster:
+    with Cluster(options.voters, tick=options.tick, init=60, heap="production") as cluster:
         prepared(cluster)
         with cluster.leader().connect(timeout_ms=40000) as client:
             client.load("/data", options.znodes, data=b"x" * 100)
@@ -176,7 +176,7 @@ def large(options):
 
 
 def pause(options):
-    with Cluster(options.voters, tick=options.tick) as cluster:
+    with Cluster(options.voters, tick=options.tick, heap="production") as cluster:
         prepared(cluster)
         with cluster.leader().connect() as client:
             Crowd.prepare(client, 60)
@@ -194,7 +194,7 @@ def pause(options):
 
 
 def cut(options):
-    with isolated.Isolated(options.voters, tick=options.tick) as cluster:
+    with isolated.Isolated(options.voters, tick=options.tick, heap="production") as cluster:
         prepared(cluster)
         return figures("leader cut off", [away(cluster, cluster.cut_off, lambda _: cluster.mend(), 90) for _ in range(options.cuts)])
 
@@ -208,7 +208,7 @@ def hang(options):
 
 def sessions(options):
     count = options.sessions
-    with Cluster(options.voters, tick=options.tick) as cluster:
+    with Cluster(options.voters, tick=options.tick, heap="production") as cluster:
         with cluster.leader().connect() as client:
             Crowd.prepare(client, count)
         crowd = Crowd([member.address for member in cluster.members], count, 10 * options.tick)
@@ -286,7 +286,7 @@ def idle(options):
 
 def calm(options):
     burn = [sys.executable, "-c", "while True: pass"]
-    with Cluster(options.voters, tick=options.tick) as cluster:
+    with Cluster(options.voters, tick=options.tick, heap="production") as cluster:
         prepared(cluster)
         addresses = [member.address for member in cluster.members]
         with cluster.leader().connect() as client:

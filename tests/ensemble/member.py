@@ -86,7 +86,8 @@ class Member:
     def launch(self):
         """Starts the process on what its directory holds."""
         self.write_configuration()
-        jvm = [*self.cluster.jvm] if self.kind == "ringkeeper" else [f"-Xmx{self.cluster.heap}", "-Xms16m", *self.cluster.jvm]
+        heap = servers.PRODUCTION if self.cluster.heap == "production" else [f"-Xmx{self.cluster.heap}", "-Xms16m"]
+        jvm = [*self.cluster.jvm] if self.kind == "ringkeeper" else [*heap, *self.cluster.jvm]
         clocks = self.cluster.clocks
         environment = servers.environment(self.cluster.jvm) | (clocks.environment(self.sid) if clocks else {})
 

@@ -83,12 +83,17 @@ def unused_ports(count):
     raise RuntimeError("no free ports")
 
 
+# Apache's only JVM options in a published figure. Without them it starts quickly and runs slowly, as tests want.
+PRODUCTION = ("-Xms3g", "-Xmx3g")
+
+
 def command(target, cfg, jvm, jars=()):
     """The command line that serves `cfg`; `jvm` are -D definitions, given to ringkeeper through JVMFLAGS."""
     if target == "ringkeeper":
         return [ringkeeper_binary(), "serve", str(cfg)]
     agent = [f"-javaagent:{CACHE}/commit-waker.jar"] if target == "apache38" else []
-    return ["java", *agent, "-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", *REFERENCE_LOG, *jvm,
+    quick = [] if set(PRODUCTION) <= set(jvm) else ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
+    return ["java", *agent, *quick, *REFERENCE_LOG, *jvm,
             "-cp", ":".join([classpath(target), *jars]), "org.apache.zookeeper.server.quorum.QuorumPeerMain", str(cfg)]
 
 

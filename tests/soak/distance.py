@@ -40,7 +40,7 @@ def main():
     isolated.enter([kind for kind, _ in KINDS.values()])
     servers.exit_on_signal()
     with contextlib.ExitStack() as stack:
-        clusters = [stack.enter_context(isolated.Isolated([kind] * 3, heap="1g", prealloc=65536, settings=settings))
+        clusters = [stack.enter_context(isolated.Isolated([kind] * 3, heap="production", prealloc=65536, settings=settings))
                     for kind, settings in KINDS.values()]
         rate(f"-s {clusters[0].hosts} --read-ratio 1 -c 12 -k 16", 30)  # For Apache's JIT.
         for cluster in clusters:

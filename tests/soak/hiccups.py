@@ -85,8 +85,7 @@ def measure(ensemble, writers, how, whom, seconds):
 
 def series(kind, options):
     settings = relay.TLS if options.round_trip_ms else ""
-    jvm = [] if kind == "ringkeeper" else ["-Xms3g", "-Xmx3g", "-Xmn400m"]
-    with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, jvm=jvm) as ensemble, contextlib.ExitStack() as stack:
+    with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, heap="production") as ensemble, contextlib.ExitStack() as stack:
         with ensemble.leader().connect() as client:
             client.create("/n")
             if options.znodes:
