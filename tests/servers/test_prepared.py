@@ -77,12 +77,11 @@ def test_a_quorum_of_prepared_voters_begins_without_the_third(ensemble, prepare,
     assert top(three[3].launch()) == ["/production", "/staging"]
 
 
-@pytest.mark.parametrize("others", [[2], [2, 3]])
-def test_initialized_voters_get_the_prepared_data(ensemble, prepare, others):
+def test_initialized_voters_get_the_prepared_data(ensemble, prepare):
     three = ensemble(3, start=False)
     prepare(three[1])
     must_wait(three[1].launch())
-    for member in [three[it] for it in others]:
+    for member in three.members[1:]:
         member.write_id()
         (member.data / "initialize").touch()
         member.launch()

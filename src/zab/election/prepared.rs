@@ -30,7 +30,6 @@ pub(super) struct Prepared {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum VoterData {
-    /// Or empty with the file `initialize`, by which the operator says that the ensemble is new.
     Prepared,
     /// Empty, or the same state in a later epoch. Other voters may have committed writes in that epoch.
     Unwritten,
@@ -48,7 +47,6 @@ impl Prepared {
         let data = match (notification.zxid, notification.peer_epoch) {
             _ if notification.state != PeerState::Looking => VoterData::Served,
             _ if is_from_prepared(notification) => VoterData::Prepared,
-            (Zxid::ZERO, 0) => VoterData::Prepared,
             // Releases before 0.5 send no comment.
             (zxid, epoch) if zxid == self.zxid && epoch == zxid.epoch() => VoterData::Prepared,
             (zxid, _) if zxid == self.zxid => VoterData::Unwritten,

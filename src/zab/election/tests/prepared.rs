@@ -10,6 +10,7 @@ enum Other {
     Prepared,
     PreparedUnderEarlierRelease,
     Empty,
+    /// Empty with the file `initialize`. An empty Apache voter shows the same without that file.
     Initialized,
     /// It has been in an epoch with the same data, and has logged nothing.
     Idle,
@@ -49,7 +50,7 @@ fn shown_by(id: i64, other: Other) -> Option<Notification> {
 #[test]
 fn prepared_data_votes_only_in_a_new_ensemble() {
     use Other::*;
-    let alike = [Prepared, PreparedUnderEarlierRelease, Initialized];
+    let alike = [Prepared, PreparedUnderEarlierRelease];
     let unwritten = [Prepared, PreparedUnderEarlierRelease, Initialized, Empty, Idle];
     let served = [Production, Written, Follows];
     let all = [&unwritten[..], &served, &[Absent, Damaged]].concat();
