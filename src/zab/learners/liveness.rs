@@ -138,8 +138,10 @@ impl Learners {
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {
             let mut packets = relay.to_packets();
-            if let Some(LearnerLink { server, round_trip, .. }) = self.links.get_mut(link)
+            if let Some(LearnerLink { server, round_trip, last_seen, .. }) = self.links.get_mut(link)
                 && !round_trip.admits_relay(packets.len(), now)
+                // A voter that stands still is silent too. That says nothing about its link.
+                && self.clock.now().millis_since(*last_seen) <= REPORT_AGE_MS_MAX
                 && mark("relays have a share of the link")
             {
                 tracing::info!(%server, "a voter answers late: pausing the relays of the sessions' activity");

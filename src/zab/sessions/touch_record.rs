@@ -26,22 +26,27 @@ const GAP_MS_MAX: i64 = 500;
 /// How long a new leader waits for complete records from a quorum before it restarts all timeouts.
 const GATHER_MS: i64 = 2_000;
 
-/// How long a voter gets no relays after they were too much for its link. Each failed resumption multiplies it by four.
+/// How long a voter gets no relays after they were too much for its link. It grows fourfold while that
+/// recurs within [`RECURS_MS`].
 const PAUSE_MS_MIN: i64 = 5_000;
 const PAUSE_MS_MAX: i64 = 600_000;
+const RECURS_MS: i64 = 60_000;
 
-/// After a pause, each relay brings so many sessions of the whole record.
+/// After a pause, the record is sent in pieces of so many sessions, at most so often.
 const RESUMED_SESSIONS: usize = 128;
+const PIECE_MS: i64 = 40;
 
 const FIRST_SESSION: SessionId = SessionId(i64::MIN);
 
-/// It lasts until the voter has the whole record again.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Pause {
     length_ms: i64,
     resumes_at: i64,
     /// The voter has the touches of all sessions below this one.
     next: SessionId,
+    next_piece_at: i64,
+    /// The voter has got the whole record again.
+    is_over: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -70,7 +75,7 @@ struct Term {
     summaries: BTreeMap<ServerId, Coverage>,
     /// The links that get relays, and whether each has got the whole record.
     voters: BTreeMap<LinkId, bool>,
-    /// Those of them whose relays pause.
+    /// The last pause of each.
     paused: BTreeMap<LinkId, Pause>,
     unsent: Vec<SessionId>,
     relayed_at: i64,
@@ -270,18 +275,26 @@ impl TouchRecord {
             (true, _) if is_due || !is_complete => Some((*link, self.list(term.unsent.iter(), end.clone(), now))),
             _ => None,
         };
-        let mut relays: Vec<_> =
-            term.voters.iter_mut().filter(|(link, _)| !term.paused.contains_key(link)).filter_map(relay).collect();
+        let mut relays: Vec<_> = term
+            .voters
+            .iter_mut()
+            .filter(|(link, _)| term.paused.get(link).is_none_or(|it| it.is_over))
+            .filter_map(relay)
+            .collect();
         term.paused.retain(|link, pause| {
             let Some(has_all) = term.voters.get_mut(link) else { return false };
+            if pause.is_over {
+                return ms(now) < pause.next_piece_at + RECURS_MS;
+            }
             if !is_complete {
                 pause.next = FIRST_SESSION;
             } else if is_due && ms(now) >= pause.resumes_at {
                 let relay = self.resume(pause, &term.unsent, end.clone(), now);
-                *has_all = relay.end.is_some();
+                pause.is_over = relay.end.is_some();
+                *has_all = pause.is_over;
                 relays.push((*link, relay));
             }
-            !*has_all
+            true
         });
         if is_due {
             (term.relayed_at, term.unsent) = (ms(now), Vec::new());
@@ -292,6 +305,10 @@ impl TouchRecord {
 
     /// The new touches, and the next piece of the record. Only the last piece has the list's end.
     fn resume(&self, pause: &mut Pause, unsent: &[SessionId], end: ListEnd, now: Instant) -> Touches {
+        if ms(now) < pause.next_piece_at {
+            return Touches { end: None, ..self.list(unsent.iter(), end, now) };
+        }
+        pause.next_piece_at = ms(now) + PIECE_MS;
         let mut rest = self.touches.range(pause.next..).map(|(session, _)| session);
         let mut relay = self.list(unsent.iter().chain(rest.by_ref().take(RESUMED_SESSIONS)), end, now);
         if let Some(next) = rest.next() {
@@ -307,7 +324,9 @@ impl TouchRecord {
         if let Some(term) = &mut self.term {
             term.voters.insert(link, false);
             let length_ms = term.paused.get(&link).map_or(PAUSE_MS_MIN, |last| PAUSE_MS_MAX.min(4 * last.length_ms));
-            term.paused.insert(link, Pause { length_ms, resumes_at: ms(now) + length_ms, next: FIRST_SESSION });
+            let resumes_at = ms(now) + length_ms;
+            let pause = Pause { length_ms, resumes_at, next: FIRST_SESSION, next_piece_at: resumes_at, is_over: false };
+            term.paused.insert(link, pause);
         }
         Touches { sessions: Vec::new(), end: Some(ListEnd::default()) }
     }
@@ -366,6 +385,8 @@ mod tests {
             }
             assert_eq!(voter.coverage.complete_at.is_some(), voter.touches == leader.touches, "after {second} s");
         }
-        assert_eq!((relayed_at, voter.touches), (Vec::from_iter(20..40), leader.touches));
+        assert_eq!((relayed_at, &voter.touches), (Vec::from_iter(20..40), &leader.touches));
+        leader.pause_relays(link, at(40_000));
+        assert_eq!([119_000, 120_000].map(|ms| leader.take_relays(|_| true, at(ms)).len()), [0, 1]);
     }
 }
