@@ -136,9 +136,7 @@ impl Shard {
         self.clients.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_deferred_work() {
             self.serve_deferred(now, out);
-            if !self.clients.deferred_events.is_empty() {
-                self.changes().send_deferred_events(now, out);
-            }
+            self.send_deferred_events(now, out);
             if self.clients.word_requests.has_work() {
                 self.work_on_lists(now, out);
             }
@@ -148,6 +146,17 @@ impl Shard {
             self.clients.budget.begin_turn();
         }
         self.reads().enforce_memory_limit(now, out);
+    }
+
+    /// The part of [`Shard::on_turn_end`] that takes no request, for the other turns. Returns whether there were events.
+    #[doc(hidden)]
+    pub fn send_deferred_events(&mut self, now: Now, out: &mut Effects) -> bool {
+        self.clients.budget.events = 0;
+        let has_events = !self.clients.deferred_events.is_empty();
+        if has_events {
+            self.changes().send_deferred_events(now, out);
+        }
+        has_events
     }
 
     fn serve_deferred(&mut self, now: Now, out: &mut Effects) {

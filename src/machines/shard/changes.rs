@@ -158,11 +158,7 @@ impl ChangeHandler<'_> {
     /// Returns the number of bytes.
     #[cold]
     pub(super) fn send_deferred_events_to(&mut self, watcher: Watcher, now: Now, out: &mut Effects) -> usize {
-        let c = self.clients.conns.in_slot(watcher).expect("a closed connection has no deferred events");
-        let before = c.output.len();
-        c.stats.sent += self.clients.deferred_events.take(watcher, |events| c.output.extend_from_slice(events));
-        let bytes = c.output.len() - before;
-        mark_dirty(c, out);
+        let bytes = self.clients.copy_deferred_events(watcher, out);
         self.limit_events(watcher, now, out);
         bytes
     }

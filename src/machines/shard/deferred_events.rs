@@ -8,6 +8,9 @@ use std::ops::Range;
 
 use ringkeeper_state::watch::Watcher;
 
+use super::clients::Clients;
+use super::{Effects, mark_dirty};
+
 #[derive(Debug, Default)]
 pub(super) struct DeferredEvents {
     /// Encoded events. The first byte has the offset `dropped`.
@@ -102,5 +105,16 @@ impl DeferredEvents {
         }
         *self = DeferredEvents::default();
         None
+    }
+}
+
+impl Clients {
+    /// Moves a watcher's deferred events to its output. Returns the number of bytes.
+    pub(super) fn copy_deferred_events(&mut self, watcher: Watcher, out: &mut Effects) -> usize {
+        let c = self.conns.in_slot(watcher).expect("a closed connection has no deferred events");
+        let before = c.output.len();
+        c.stats.sent += self.deferred_events.take(watcher, |events| c.output.extend_from_slice(events));
+        mark_dirty(c, out);
+        c.output.len() - before
     }
 }

@@ -323,7 +323,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         {
             busy |= self.exchange(now);
         }
+        let mut sent_events = false;
         if let Some(shard) = &mut self.shard {
+            sent_events = !read_all && shard.machine.send_deferred_events(now, &mut self.shard_out);
             if let Some(logins) = &shard.logins {
                 self.shard_out.logins.drain(..).for_each(|order| logins.submit(order));
             }
@@ -335,6 +337,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         // The poller does not report this work again: mail for the replica here, sockets that are not read to the end,
         // events that did not fit.
         self.work_left = polled == Polled::Part
+            || sent_events
             || !self.shard_out.mail.is_empty()
             || !self.shard_mail.is_empty()
             || !self.replica_backlog.is_empty()
@@ -586,6 +589,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 }
                 let Some(shard) = &mut self.shard else { return true };
                 let since = *self.closing_since.get_or_insert(now.mono);
+                while shard.machine.send_deferred_events(now, &mut self.shard_out) {}
                 let done = shard.sockets.close_all(&mut self.engine, &mut shard.machine, now);
                 done || now.mono.millis_since(since) >= LAST_REPLIES_MS
             }

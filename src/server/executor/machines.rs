@@ -47,6 +47,9 @@ pub trait ShardMachine: Send + 'static {
     fn has_watches(&self) -> bool {
         true
     }
+    fn send_deferred_events(&mut self, _now: Now, _out: &mut shard::Effects) -> bool {
+        false
+    }
     fn count(&mut self, _counter: Counter) {}
     fn on_refused(&mut self, _peer: IpAddr, _reason: &str, _now: Now) {
         self.count(Counter::ConnectionRejected);
@@ -144,6 +147,9 @@ pub trait ReplicaMachine: Send + 'static {
 }
 
 impl ShardMachine for shard::Shard {
+    fn send_deferred_events(&mut self, now: Now, out: &mut shard::Effects) -> bool {
+        self.send_deferred_events(now, out)
+    }
     fn has_watches(&self) -> bool {
         self.has_watches()
     }

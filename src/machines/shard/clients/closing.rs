@@ -87,6 +87,9 @@ impl Clients {
         }
         let abort = abort || c.is_withheld && c.has_unsent();
         self.delivery_deadlines.insert(conn.slot, (c.phase == Phase::Live).then(|| c.delivery_deadline()));
+        if !abort && !c.is_withheld && self.deferred_events.has(conn.slot) {
+            self.copy_deferred_events(conn.slot, out);
+        }
         if !abort {
             self.copy_last_reply(conn, out);
         }

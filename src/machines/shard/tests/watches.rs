@@ -236,3 +236,11 @@ fn deferred_events_precede_the_next_reply_and_end_with_their_connection() {
     assert_eq!((successor.slot, rig.output(successor).len()), (watchers[1].slot, 0));
     assert_eq!((events(&mut rig, watchers[0]).len(), events(&mut rig, watchers[2]).len()), (3, 0));
 }
+
+#[test]
+fn a_connection_that_the_server_closes_gets_its_deferred_events() {
+    let mut rig = Rig::with(|settings| settings.entries_at_once = 1);
+    let watchers = fan_out(&mut rig, 3);
+    assert_eq!(rig.shard.shed(100, rig.now, &mut rig.out), 3);
+    assert!(watchers.iter().all(|conn| events(&mut rig, *conn).len() == 3));
+}
