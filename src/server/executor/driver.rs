@@ -259,25 +259,11 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let polled = self.poll();
         let quiescing = phase >= Phase::Quiescing;
         self.saw_all_quiet = quiescing && self.stop.all_quiet();
-        let (mut busy, mut read_all) = (false, true);
+        let mut busy = self.open_connections(now, phase);
+        let mut read_all = true;
 
         if let Some(shard) = &mut self.shard {
             let out = &mut self.shard_out;
-            if quiescing {
-                shard.acceptor = None;
-            }
-            if phase > Phase::Starting
-                && let Some(acceptor) = &mut shard.acceptor
-            {
-                busy |= acceptor.turn(&mut shard.machine, now, &mut self.arrived);
-            }
-            if let Some(arrivals) = &mut shard.arrivals {
-                self.arrived.extend(arrivals.drain());
-            }
-            for arrival in self.arrived.drain(..) {
-                busy = true;
-                shard.sockets.open(arrival, &mut self.engine, &mut shard.machine, now, out);
-            }
             for (conn, ticket) in shard.logins.iter().flat_map(Logins::take_news) {
                 busy = true;
                 shard.machine.on_login(conn, ticket, now, out);
@@ -344,6 +330,28 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             || self.shard.as_ref().is_some_and(|shard| shard.sockets.has_work(&shard.machine, read_all))
             || self.peers().is_some_and(Peers::has_work);
         busy || self.work_left
+    }
+
+    /// Accepts connections, and gives this shard's to it. Returns whether there were any.
+    fn open_connections(&mut self, now: Now, phase: Phase) -> bool {
+        let Some(shard) = &mut self.shard else { return false };
+        let mut busy = false;
+        if phase >= Phase::Quiescing {
+            shard.acceptor = None;
+        }
+        if phase > Phase::Starting
+            && let Some(acceptor) = &mut shard.acceptor
+        {
+            busy |= acceptor.turn(&mut shard.machine, now, &mut self.arrived);
+        }
+        if let Some(arrivals) = &mut shard.arrivals {
+            self.arrived.extend(arrivals.drain());
+        }
+        for arrival in self.arrived.drain(..) {
+            busy = true;
+            shard.sockets.open(arrival, &mut self.engine, &mut shard.machine, now, &mut self.shard_out);
+        }
+        busy
     }
 
     /// Asks the poller which descriptors are ready.

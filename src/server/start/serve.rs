@@ -295,13 +295,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     shards.for_each(|it| it.sockets.set_handshake_rules(extras.handshake_rules.clone()));
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
-    let replica = plan
-        .assignments
-        .iter()
-        .find_map(|assignment| assignment.replica.as_ref())
-        .expect("one place hosts the replica");
-    let shards = plan.assignments.iter().filter_map(|assignment| assignment.shard.as_ref());
-    connect(replica.calls.sender(), shards.map(|shard| shard.calls.sender()).collect());
+    connect_calls(&plan, connect);
     extras.machines.show_loads(plan.assignments.iter().map(|it| it.meter.shown()).collect());
     let (threads, backend) = plan.start()?;
     let ended = wait_for_end(&signals, &stop, extras.stop_delay_ms, extras.trimmer, || {
@@ -327,6 +321,20 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     }
     // The monitor's last check may have found the cause of a halt.
     stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
+}
+
+/// Hands out the senders of calls to the replica and to each shard.
+fn connect_calls<S: ShardMachine, R: ReplicaMachine>(
+    plan: &Plan<S, R>,
+    connect: impl FnOnce(CallSender<R, replica::Effects>, Vec<CallSender<S, shard::Effects>>),
+) {
+    let replica = plan
+        .assignments
+        .iter()
+        .find_map(|assignment| assignment.replica.as_ref())
+        .expect("one place hosts the replica");
+    let shards = plan.assignments.iter().filter_map(|assignment| assignment.shard.as_ref());
+    connect(replica.calls.sender(), shards.map(|shard| shard.calls.sender()).collect());
 }
 
 /// Takes the data directories. A first start waits for room to make them; `None` when a signal came first.

@@ -244,11 +244,9 @@ impl<M: Machine> Cluster<M> {
                 }
                 expiries.check_answer(&link.checker, belief).map_err(on_link)?;
             }
-            if link.closing || out.close.iter().any(|close| close.conn == conn) {
-                continue; // Its watches have ended with it.
-            }
-            // Otherwise the next turn follows at once, and may bring deferred events.
-            if !server.shards[shard].has_left() {
+            // Watches end with their connection. Work that is left may be deferred events.
+            let is_closed = link.closing || out.close.iter().any(|close| close.conn == conn);
+            if !is_closed && !server.shards[shard].has_left() {
                 link.checker.on_turn(&context).map_err(on_link)?;
             }
         }
