@@ -154,9 +154,14 @@ impl ReadHandler<'_> {
     /// four-letter words, then refuses pending reads, then closes the largest connections.
     #[inline(always)]
     pub(super) fn enforce_memory_limit(&mut self, now: Now, out: &mut Effects) {
-        if self.clients.memory() + self.committed.listings.memory() > self.clients.allowance.memory_bytes {
+        if self.exceeds_memory_limit() {
             self.reborrow().close_largest(now, out);
         }
+    }
+
+    #[inline(always)]
+    pub(super) fn exceeds_memory_limit(&self) -> bool {
+        self.clients.memory() + self.committed.listings.memory() > self.clients.allowance.memory_bytes
     }
 
     #[cold]

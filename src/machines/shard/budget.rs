@@ -133,6 +133,15 @@ impl Shard {
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
         self.clients.budget.begin_turn();
+        // The usual case calls nothing, and so saves no registers.
+        if self.clients.watches.forgotten_count() > 0 || self.has_deferred_work() || self.reads().exceeds_memory_limit()
+        {
+            self.catch_up(now, out);
+        }
+    }
+
+    #[inline(never)]
+    fn catch_up(&mut self, now: Now, out: &mut Effects) {
         self.clients.watches.sweep(limits::WATCHES_AT_ONCE);
         if self.has_deferred_work() {
             self.serve_deferred(now, out);
