@@ -12,6 +12,9 @@ use super::silence::Silence;
 
 const SYN_RETRY_MS: u64 = 1_000;
 
+/// By the clock of this process, the kernel's second may be a little shorter.
+const SYN_RETRY_MS_MIN: u64 = 950;
+
 #[derive(Debug)]
 pub(super) enum ElectionLink {
     /// Accepted; the preamble is not complete.
@@ -65,7 +68,9 @@ impl Peer {
     pub fn on_dialled(&mut self, took_ms: u64) {
         (self.dialling, self.refused, self.redial_at) = (None, false, None);
         // A longer dial has lost a packet, or has met a paused peer.
-        if took_ms < SYN_RETRY_MS {
+        let is_repeated =
+            took_ms >= SYN_RETRY_MS || took_ms >= SYN_RETRY_MS_MIN && mark("an early second SYN is no distance");
+        if !is_repeated {
             self.is_dial_confirmed = self.dial_ms.is_some();
             self.dial_ms = Some(self.dial_ms.map_or(took_ms, |ms| ms.min(took_ms)));
         }

@@ -29,22 +29,34 @@ fn a_candidate_sends_and_receives_nothing() {
     });
 }
 
+fn cut_a_candidate_off_after_a_slow_dial(s: &mut Script, dial_ms: u64) -> Step {
+    s.let_lead(0)?;
+    s.restart(1)?;
+    s.until("member 1 dials", |s| s.network.dials.keys().any(|(caller, _)| *caller == 1))?;
+    s.pause_for(1, dial_ms);
+    s.wait(3_000)?;
+    let epoch = s.epoch();
+    // Back before the others have noticed, it would lead again.
+    s.stop(0);
+    s.wait(10)?;
+    s.boot(0)?;
+    s.wait(90)?;
+    s.inject_lasting_fault(2, LastingFault::Cut(true, true));
+    s.within(2_200, 40, |s| s.until("the others elect a leader", |s| s.epoch() > epoch))
+}
+
 #[test]
 fn a_dial_meets_a_stall_long_before_a_candidate_is_cut_off() {
     scenario(&Plan { apache_like_count: 3, ..calm() }, "one slow dial is no distance", Invariant(40), |s| {
-        s.let_lead(0)?;
-        s.restart(1)?;
-        s.until("member 1 dials", |s| s.network.dials.keys().any(|(caller, _)| *caller == 1))?;
-        s.pause_for(1, 850);
-        s.wait(3_000)?;
-        let epoch = s.epoch();
-        // Back before the others have noticed, it would lead again.
-        s.stop(0);
-        s.wait(10)?;
-        s.boot(0)?;
-        s.wait(90)?;
-        s.inject_lasting_fault(2, LastingFault::Cut(true, true));
-        s.within(2_200, 40, |s| s.until("the others elect a leader", |s| s.epoch() > epoch))
+        cut_a_candidate_off_after_a_slow_dial(s, 850)
+    });
+}
+
+#[test]
+fn a_slow_clock_times_the_second_syn_at_less_than_a_second() {
+    scenario(&Plan { apache_like_count: 3, ..calm() }, "an early second SYN is no distance", Invariant(40), |s| {
+        marks::switch_off("one slow dial is no distance"); // As if the dial before it had lost its SYN too.
+        cut_a_candidate_off_after_a_slow_dial(s, 980)
     });
 }
 
