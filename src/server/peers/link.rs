@@ -33,6 +33,9 @@ pub enum Sent {
 /// Pieces handed to the kernel with one call (IOV_MAX is 1024).
 const PIECES_MAX: usize = 128;
 
+/// One send takes about a quarter of a turn's budget.
+const SEND_BYTES: usize = 256 << 10;
+
 /// A piece of at least this size is not copied.
 const LARGE_BYTES: usize = 4096;
 
@@ -82,10 +85,15 @@ impl Output {
         let mut slices = [IoSlice::new(&[]); PIECES_MAX];
         let mut offered = 0;
         let mut count = 0;
+        // A long queue gets longer sends, so that the link keeps up with the writes.
+        let room = SEND_BYTES.max(self.cost / 4);
         for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
-            *slice = IoSlice::new(piece);
-            offered += piece.len();
+            *slice = IoSlice::new(&piece[..piece.len().min(room - offered)]);
+            offered += slice.len();
             count += 1;
+            if offered == room {
+                break;
+            }
         }
         let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
         match sendmsg(stream, &slices[..count], &mut SendAncillaryBuffer::default(), flags) {

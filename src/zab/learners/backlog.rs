@@ -1,8 +1,8 @@
 //! A synchronization on its way to a learner, and what must not overtake it.
 //!
-//! A snapshot of a million znodes is more than may wait on a link, and a learner may be slow. So a snapshot is encoded,
-//! and a stretch of the journal is read, only as fast as the socket drains. Proposals, commits and NEWLEADER queue
-//! behind it. The learner sends nothing meanwhile, so a draining socket counts as its sign of life.
+//! A snapshot of a million znodes is more than may wait on a link, and a learner may be slow. So a snapshot or a long
+//! DIFF is encoded, and a stretch of the journal is read, only as fast as the socket drains. Proposals, commits and
+//! NEWLEADER queue behind it. The learner sends nothing meanwhile, so a draining socket counts as its sign of life.
 //!
 //! A snapshot is taken from memory, which runs ahead of the commits: it starts to leave only when all that it contains
 //! is committed. A stretch starts to leave only when it is proven to be complete on disk; until then a snapshot can
@@ -33,7 +33,9 @@ const PACKET_COST: usize = 64;
 /// The unsent part of one synchronization, and the packets behind it.
 pub(super) struct Backlog {
     source: SyncSource,
-    /// The packets that wait behind the source, in order.
+    /// Committed transactions from memory, which follow the source.
+    diff: Option<Box<dyn Iterator<Item = Bytes> + Send>>,
+    /// The packets that wait behind both, in order.
     packets: Vec<Bytes>,
     cost: usize,
     /// The count and the cost of the packets up to NEWLEADER. They come from bounded logs in memory.
@@ -61,7 +63,7 @@ impl fmt::Debug for Backlog {
 
 impl Backlog {
     fn new(source: SyncSource, cost_max: usize) -> Backlog {
-        Backlog { source, packets: Vec::new(), cost: 0, own_part: None, cost_max }
+        Backlog { source, diff: None, packets: Vec::new(), cost: 0, own_part: None, cost_max }
     }
 
     /// How many packets wait, and their bytes.
@@ -107,6 +109,24 @@ impl Learners {
     /// reads. Later packets wait behind it.
     pub fn await_stretch(&mut self, link: LinkId, first: Bytes) {
         self.start_backlog(link, SyncSource::Stretch { first: Some(first), is_over: false });
+    }
+
+    /// Queues committed transactions, behind the stretch if there is one. Each of the `chunks` has whole packets, and is
+    /// encoded when the learner has taken the one before. Later packets wait behind them.
+    #[doc(hidden)]
+    pub fn feed_diff<E: From<MasterEffect>>(
+        &mut self,
+        link: LinkId,
+        chunks: impl Iterator<Item = Bytes> + Send + 'static,
+        out: &mut Vec<E>,
+    ) {
+        if self.links.get(&link).is_some_and(|learner| learner.backlog.is_none()) {
+            self.start_backlog(link, SyncSource::Stretch { first: None, is_over: true });
+        }
+        if let Some(backlog) = self.links.get_mut(&link).and_then(|learner| learner.backlog.as_mut()) {
+            backlog.diff = Some(Box::new(chunks));
+        }
+        self.send_next_chunks(link, out);
     }
 
     fn start_backlog(&mut self, link: LinkId, source: SyncSource) {
@@ -271,7 +291,13 @@ impl Learners {
                 false
             }
         };
-        if is_over && let Some(backlog) = learner.backlog.take() {
+        if is_over
+            && let Some(bytes) = backlog.diff.as_mut().and_then(Iterator::next)
+            && mark("a long DIFF precedes NEWLEADER")
+        {
+            out.push(MasterEffect::Send { link, bytes }.into());
+            out.push(MasterEffect::TellDrained { link }.into());
+        } else if is_over && let Some(backlog) = learner.backlog.take() {
             out.extend(backlog.packets.into_iter().map(|bytes| E::from(MasterEffect::Send { link, bytes })));
         }
     }

@@ -47,6 +47,8 @@ pub struct Members {
     wires: Vec<Wire>,
     accepted: u64,
     parted: bool,
+    /// The most bytes that one turn has encoded for a link or a snapshot.
+    pub turn_bytes_max: usize,
     /// For each member that is held: the bytes that it has sent over the quorum port.
     held: [Option<Vec<Held>>; 2],
 }
@@ -67,6 +69,7 @@ impl Members {
             wires: Vec::new(),
             accepted: 0,
             parted: false,
+            turn_bytes_max: 0,
             held: [None, None],
         };
         for number in 1..=2 {
@@ -172,6 +175,10 @@ impl Members {
     fn carry_out(&mut self, at: usize, out: Effects) {
         assert!(out.halt.is_none() && out.reload.is_none(), "{:?} {:?}", out.halt, out.reload);
         self.news.extend(out.disk.iter().filter_map(DiskEffect::done).map(|news| (at, News::Disk(news))));
+        let sent = out.peer.iter().map(|it| if let PeerEffect::Send { bytes, .. } = it { bytes.len() } else { 0 });
+        let stored =
+            out.disk.iter().map(|it| if let DiskEffect::SnapshotChunk { bytes } = it { bytes.len() } else { 0 });
+        self.turn_bytes_max = self.turn_bytes_max.max(sent.chain(stored).sum());
         for effect in out.peer {
             match effect {
                 PeerEffect::Dial { link, to, .. } => self.dial(at, link, &to[0]),

@@ -16,6 +16,7 @@ mod read_only;
 mod removals;
 mod session_ids;
 mod small_disk;
+mod turns;
 
 use bytes::Bytes;
 use ringkeeper_state::journal::{BatchId, DiskEffect};

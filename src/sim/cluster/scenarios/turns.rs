@@ -19,3 +19,23 @@ fn a_read_comes_while_its_clients_event_is_deferred() {
         s.request(Op::GetData { path: "/".into(), watch: false })
     });
 }
+
+#[test]
+fn a_follower_lacks_several_chunks_of_transactions_while_writes_go_on() {
+    // From memory alone, and behind a stretch of the journal.
+    for (count, otherwise) in [(200, 28), (700, 27)] {
+        scenario(&Plan { first_slice: 2, ..calm() }, "a long DIFF precedes NEWLEADER", Invariant(otherwise), |s| {
+            s.let_lead(2)?; // Its slices are short.
+            let [leader, follower] = s.roles();
+            s.connect_to(leader)?;
+            s.write(b"before")?;
+            s.wait(50)?;
+            s.stop(follower);
+            (0..count).for_each(|_| s.submit(set(b"missed")));
+            s.write(b"last")?;
+            s.restart(follower)?;
+            (0..100).try_for_each(|_| s.write(b"meanwhile"))?;
+            s.settle()
+        });
+    }
+}

@@ -187,13 +187,22 @@ impl LearnerSync {
         admit_sync(link, SyncKind::Diff, learners, cx)?;
         cx.core.telemetry.metrics.count(Counter::DiffCount);
         tracing::info!(mode = ?first.kind, zxid = %first.zxid, after = %after, "synchronizing a learner");
-        let mut bytes = Vec::new();
-        first.encode(&mut bytes);
-        for (zxid, record) in self.committed_log.above(after) {
-            put_committed(&mut bytes, *zxid, record.clone());
-        }
-        cx.steps.master(|out| learners.feed(link, Bytes::from(bytes), out));
+        self.send_committed(link, first.to_bytes().into(), after, learners, cx);
         Some(self.committed_log.last())
+    }
+
+    /// Queues `head`, and the transactions in memory above `after`. A turn encodes one chunk of them.
+    fn send_committed(&self, link: LinkId, head: Vec<u8>, after: Zxid, learners: &mut Learners, cx: &mut Context<'_>) {
+        let mut chunks = DiffChunks {
+            head,
+            records: self.committed_log.above(after).cloned().collect(),
+            chunk_bytes: cx.core.settings.znodes_at_once.saturating_mul(ZNODE_BYTES).max(CHUNK_BYTES_MIN),
+        };
+        let Some(first) = chunks.next() else { return };
+        cx.steps.master(|out| match chunks.records.is_empty() {
+            true => learners.feed(link, first, out),
+            false => learners.feed_diff(link, std::iter::once(first).chain(chunks), out),
+        });
     }
 
     /// The stretch from `after` to the transactions in memory, if the journal may have it. It is sent only if it is
@@ -233,14 +242,8 @@ impl LearnerSync {
             "searching the journal for a learner's missing transactions"
         );
         cx.out.stretches.push(StretchEffect::Read(order));
-        cx.steps.master(|out| {
-            learners.await_stretch(link, first.to_bytes());
-            for (zxid, record) in self.committed_log.above(through) {
-                let mut bytes = Vec::new();
-                put_committed(&mut bytes, *zxid, record.clone());
-                learners.feed(link, bytes.into(), out);
-            }
-        });
+        learners.await_stretch(link, first.to_bytes());
+        self.send_committed(link, Vec::new(), through, learners, cx);
         Some(self.committed_log.last())
     }
 
@@ -339,6 +342,32 @@ impl LearnerSync {
 
     pub fn on_epoch_begun(&mut self) {
         self.avoids_reading = false;
+    }
+}
+
+/// A chunk of a DIFF takes about as long as a slice of a snapshot, whose znodes have at least this size.
+const ZNODE_BYTES: usize = 64;
+const CHUNK_BYTES_MIN: usize = 4096;
+
+/// The packets of committed transactions.
+struct DiffChunks {
+    /// The beginning of the first chunk.
+    head: Vec<u8>,
+    records: VecDeque<(Zxid, Bytes)>,
+    chunk_bytes: usize,
+}
+
+impl Iterator for DiffChunks {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let mut chunk = std::mem::take(&mut self.head);
+        while chunk.len() < self.chunk_bytes
+            && let Some((zxid, record)) = self.records.pop_front()
+        {
+            put_committed(&mut chunk, zxid, record);
+        }
+        (!chunk.is_empty()).then(|| chunk.into())
     }
 }
 
