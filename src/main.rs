@@ -141,6 +141,11 @@ fn serve(request: Request) -> ExitCode {
         Err(error) => return refuse(&error),
     };
     log::follow(&config);
+    if config.server.has_huge_pages
+        && let Err(why) = cli::huge_pages::turn_on()
+    {
+        tracing::warn!(code = "RK1306", "ringkeeper.hugePages has no effect: {why}");
+    }
     if let Some(file) = &config.auth.kerberos_config {
         ringkeeper_sys::gssapi::use_kerberos_config(file);
     }

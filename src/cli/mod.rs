@@ -9,6 +9,7 @@ pub mod check;
 pub mod container;
 mod groups;
 pub mod health;
+pub mod huge_pages;
 pub mod log;
 mod log_targets;
 pub mod manual;

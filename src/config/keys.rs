@@ -495,6 +495,7 @@ pub static KEYS: &[Key] = &[
     key("ringkeeper.backgroundCpus", Ours, "", Honoured(Judged(parsers::background_cpus)), "CPUs of the threads for snapshots, HTTP, logging and other background work; when unset, the spare CPUs on the replication core's NUMA node"),
     key("ringkeeper.pin", Ours, "true", Honoured(NativeBool(|d, v| d.config.cores.pin = v)), "pin threads to CPUs; when unset, off under a CPU quota"),
     key("ringkeeper.engine", Ours, "auto", Honoured(Judged(parsers::engine)), "network I/O: ring = io_uring, or fail to start; epoll; auto = io_uring if available, otherwise epoll"),
+    key("ringkeeper.hugePages", Ours, "false", Honoured(NativeBool(|d, v| d.config.server.has_huge_pages = v)), "keep the heap in transparent huge pages: less CPU time for a large tree, but more memory; needs glibc 2.35"),
     key("ringkeeper.spinBeforeParkUs", Ours, "0", Honoured(Reading::Native(0, 1_000_000, |d, v| d.config.cores.spin_before_park_us = v as u32)), "microseconds that an idle executor busy-polls before it sleeps"),
     key("ringkeeper.treeMemoryMb", Ours, "", Honoured(Reading::Native(0, KIB / 1024, |d, v| d.config.znode.tree_memory_bytes = (v as u64) << 20)), "memory limit of the tree in MiB, above which writes that grow it are rejected; 0 = unlimited; about a quarter of the memory when unset"),
     key("ringkeeper.treeFullError", Ours, "BadArguments", Honoured(Judged(parsers::tree_full_error)), "error for a write rejected by ringkeeper.treeMemoryMb: BadArguments, which all clients know, or QuotaExceeded, which breaks old clients"),

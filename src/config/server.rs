@@ -28,6 +28,7 @@ pub struct ServerConfig {
     pub backup_bytes_per_second: Option<NonZeroU64>,
     pub journal_cpus: Option<CpuSet>,
     pub background_cpus: Option<CpuSet>,
+    pub has_huge_pages: bool,
 }
 
 impl Default for ServerConfig {
@@ -47,6 +48,7 @@ impl Default for ServerConfig {
             backup_bytes_per_second: NonZeroU64::new(50 << 20),
             journal_cpus: None,
             background_cpus: None,
+            has_huge_pages: false,
         }
     }
 }

@@ -1,4 +1,4 @@
-"""Which executors a write wakes."""
+"""Which executors a write wakes, and which pages they get."""
 
 import re
 import time
@@ -21,3 +21,10 @@ def test_idle_shards_sleep_through_a_write_and_show_it_at_once(ensemble):
             assert reader.exists(f"/{number}")
         wakes = sleeps(server) - before - (time.monotonic() - began) * TICKS_A_SECOND * SHARDS
     assert wakes < 5 * WRITES  # Two requests and one answer; the other shards would add seven.
+
+
+def test_the_heap_may_have_huge_pages_or_the_log_says_why_not(ensemble):
+    server = ensemble(1, settings="ringkeeper.hugePages=true\n")[1]
+    mappings = Path(f"/proc/{server.process.pid}/smaps").read_text()
+    is_eligible = re.search(r"(?s)\[heap\].*?THPeligible:\s+(\d)", mappings)[1] == "1"
+    assert is_eligible != bool(server.has_logged("RK1306"))

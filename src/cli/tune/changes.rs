@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ringkeeper_config::CpuSet;
 use ringkeeper_config::thread_plan::ThreadPlan;
+use ringkeeper_config::{Config, CpuSet};
 
 use super::Advice;
 use super::host::{Device, Host};
@@ -18,12 +18,12 @@ const LOCKED_BYTES_MIN: u64 = 8 << 20;
 #[derive(Default)]
 struct Changes(Vec<Advice>);
 
-pub fn changes(host: &Host, plan: &ThreadPlan, latency: Option<&Latency>) -> Vec<Advice> {
+pub fn changes(host: &Host, config: &Config, plan: &ThreadPlan, latency: Option<&Latency>) -> Vec<Advice> {
     let mut all = Changes::default();
     all.disk(host, latency);
     all.cpus(host, plan);
     all.interrupts(host, plan);
-    all.memory(host);
+    all.memory(host, config);
     all.limits(host);
     all.0
 }
@@ -92,10 +92,12 @@ impl Changes {
         }
     }
 
-    fn memory(&mut self, Host { root, .. }: &Host) {
-        let file = "/sys/kernel/mm/transparent_hugepage/enabled";
+    fn memory(&mut self, Host { root, .. }: &Host, config: &Config) {
+        let file = crate::cli::huge_pages::KERNEL_SWITCH;
         let why = "A request may wait while the kernel assembles a huge page.";
         self.add(root.text(file).contains("[always]"), format!("echo madvise > {file}"), why);
+        let is_refused = config.server.has_huge_pages && root.text(file).contains("[never]");
+        self.add(is_refused, format!("echo madvise > {file}"), "ringkeeper.hugePages has no effect without it.");
         let is_balanced = !["", "0"].contains(&&*root.text("/proc/sys/kernel/numa_balancing"));
         let why = "NUMA balancing causes page faults, and a server on one node has no page to move.";
         self.add(is_balanced, "sysctl -w kernel.numa_balancing=0", why);

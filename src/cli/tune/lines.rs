@@ -6,6 +6,7 @@ use ringkeeper_config::{Config, ConfigError, CpuSet};
 
 use super::Advice;
 use super::host::Host;
+use crate::cli::huge_pages::{KERNEL_SWITCH, are_offered};
 
 /// About as long as it takes to wake a sleeping core.
 const SPIN_US: u32 = 50;
@@ -71,4 +72,13 @@ pub fn lines(host: &Host, config: &Config, plan: &ThreadPlan) -> Vec<Advice> {
         ),
         line("ringkeeper.spinBeforeParkUs", &spin_us, why_spin),
     ]
+}
+
+/// The gain depends on the size of the tree, which the host does not tell. So the setting keeps its value.
+pub fn huge_pages(host: &Host, config: &Config) -> Option<Advice> {
+    let is_on = config.server.has_huge_pages;
+    (is_on || are_offered(&host.root.text(KERNEL_SWITCH))).then(|| Advice {
+        what: format!("ringkeeper.hugePages={is_on}"),
+        why: "From about a million znodes on, true saves CPU time. It takes more memory, and may lengthen the tail.",
+    })
 }

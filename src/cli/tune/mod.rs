@@ -68,8 +68,9 @@ fn report(host: &Host, config: &Config, latency: Option<&sync::Latency>) -> Resu
     let mut text = "# This host\n".to_owned();
     text.extend(host.facts().into_iter().chain(latency.map(ToString::to_string)).map(|it| format!("#   {it}\n")));
     text += "\n# For zoo.cfg, in place of the lines that place threads now\n";
-    text.extend(lines::lines(host, config, &plan).iter().map(|it| format!("\n# {}\n{}\n", it.why, it.what)));
-    let changes = changes::changes(host, &plan, latency);
+    let lines = lines::lines(host, config, &plan).into_iter().chain(lines::huge_pages(host, config));
+    text.extend(lines.map(|it| format!("\n# {}\n{}\n", it.why, it.what)));
+    let changes = changes::changes(host, config, &plan, latency);
     text += match changes.is_empty() {
         true => "\n# The host needs no change.\n",
         false => "\n# Changes to the host. None has been made; a command lasts until the next boot.\n",

@@ -169,3 +169,13 @@ fn a_change_is_named_only_while_the_host_needs_it() {
         assert_eq!([bad, good].map(|text| host(text).advice("").contains(change)), [true, false], "{file}");
     }
 }
+
+#[test]
+fn huge_pages_are_offered_where_the_kernel_has_them() {
+    let advice =
+        |switch, lines| Recorded::new("laptop", 0..8).with(crate::cli::huge_pages::KERNEL_SWITCH, switch).advice(lines);
+    assert!(advice("[madvise] never", "").contains("\nringkeeper.hugePages=false\n"));
+    assert!(!advice("madvise [never]", "").contains("hugePages"));
+    let wanted = advice("madvise [never]", "ringkeeper.hugePages=true");
+    assert!(wanted.contains("\nringkeeper.hugePages=true\n") && wanted.contains("echo madvise"), "{wanted}");
+}

@@ -1,0 +1,46 @@
+//! `ringkeeper.hugePages`. glibc reads its tunables only when a program starts, so the server starts itself again.
+
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+pub const KERNEL_SWITCH: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
+
+/// Without the padding, a heap grows in steps that are too small for a huge page.
+const TUNABLES: &str = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=67108864";
+
+/// Holds the process id after the second start. The tunables cannot show that: glibc removes them for a program with
+/// file capabilities.
+const RESTARTED: &str = "_RINGKEEPER_HUGE_PAGES";
+
+/// `switch`: the content of [`KERNEL_SWITCH`].
+pub fn are_offered(switch: &str) -> bool {
+    switch.contains("[madvise]") || switch.contains("[always]")
+}
+
+/// Returns only in the restarted process, or with the reason why there are no huge pages.
+pub fn turn_on() -> Result<(), String> {
+    if !are_offered(&std::fs::read_to_string(KERNEL_SWITCH).unwrap_or_default()) {
+        return Err(format!("the kernel has them turned off in {KERNEL_SWITCH}"));
+    }
+    let pid = std::process::id().to_string();
+    if std::env::var(RESTARTED).is_ok_and(|restarted| restarted == pid) {
+        let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
+        let mut heap = mappings.lines().skip_while(|line| !line.ends_with("[heap]"));
+        return match heap.find_map(|line| line.strip_prefix("THPeligible:")).map(str::trim) {
+            Some("0") => Err("the heap gets none, as with a glibc before 2.35, or with file capabilities".into()),
+            _ => Ok(()),
+        };
+    }
+    // The operator's own tunables come last, and so take precedence.
+    let mut tunables = OsString::from(TUNABLES);
+    if let Some(own) = std::env::var_os("GLIBC_TUNABLES") {
+        tunables.push(":");
+        tunables.push(own);
+    }
+    let cannot_restart = |error| format!("the server cannot start itself again: {error}");
+    let mut words = std::env::args_os();
+    let mut command = Command::new(std::env::current_exe().map_err(cannot_restart)?);
+    command.arg0(words.next().unwrap_or_default()).args(words).env("GLIBC_TUNABLES", tunables).env(RESTARTED, pid);
+    Err(cannot_restart(command.exec()))
+}
