@@ -40,6 +40,8 @@ class Server(Member):
         """Starts the process and does not wait. `before`: a command that runs it, such as prlimit. `options` are those of Popen."""
         self.write_configuration()
         jvm, clocks = self.cluster.jvm, self.cluster.clocks
+        if self.cluster.heap == "production" and self.kind != "ringkeeper":
+            jvm = [*servers.PRODUCTION, *jvm]
 
         def prepare():
             servers.die_with_parent()

@@ -20,6 +20,7 @@ mod rounds;
 mod standalone;
 mod threads;
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
@@ -36,6 +37,8 @@ pub enum Part {
     Bulk,
     /// Three members that are 2 ms apart, without pipelining; needs root
     Distance,
+    /// Three members: the longest wait of a read beside another client's large work; needs root
+    Bystanders,
     /// One server: ratios, instructions, memory
     Table,
     /// One server with --large-znodes: the slowest create, and a start
@@ -104,7 +107,13 @@ pub fn run(options: &Options) -> Result<(), String> {
         part("bulk", &|failures| applications::print_bulk(&Options { ensemble: true, ..options.clone() }, failures));
     }
     if board.has(Part::Distance) {
-        part("distance", &|_| print_distance(options));
+        part("distance", &|_| print_script(options, "Three members, 2 ms apart", "distance.py", &[]));
+    }
+    if board.has(Part::Bystanders) {
+        let this = std::env::current_exe().map_err(|error| error.to_string())?;
+        part("bystanders", &|_| {
+            print_script(options, "Bystanders", "bystanders.py", &["--floor".as_ref(), this.as_ref()])
+        });
     }
     if board.has(Part::Table) || board.has(Part::Large) {
         part("one server", &|failures| standalone::print(options, failures));
@@ -124,12 +133,12 @@ pub fn run(options: &Options) -> Result<(), String> {
     failures.outcome()
 }
 
-/// The tests' fixture has the network namespaces and the links with delay.
-fn print_distance(options: &Options) -> Result<(), String> {
-    println!("### Three members, 2 ms apart\n");
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/soak/distance.py");
-    let status =
-        Command::new(script).env("RINGKEEPER_BIN", options.bin.clone().unwrap_or(generator::binary().into())).status();
+/// For parts that need the tests' fixture.
+fn print_script(options: &Options, title: &str, name: &str, words: &[&OsStr]) -> Result<(), String> {
+    println!("### {title}\n");
+    let script = format!("{}/tests/soak/{name}", env!("CARGO_MANIFEST_DIR"));
+    let binary = options.bin.clone().unwrap_or(generator::binary().into());
+    let status = Command::new(&script).args(words).env("RINGKEEPER_BIN", binary).status();
     let status = status.map_err(|error| format!("{script}: {error}"))?;
     status.success().then_some(()).ok_or_else(|| format!("{script}: {status}"))
 }
