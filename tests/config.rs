@@ -906,10 +906,9 @@ fn the_table_of_limits_is_true() {
             ),
         ),
         ("entries in an ACL", limits::ACL_ENTRIES_MAX.to_string()),
-        ("watches restored per turn after a reconnect", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),
-        ("one client's requests per turn", millis(limits::VISIT_NANOS)),
-        ("TLS handshakes per turn", format!("{} us", limits::TURN_HANDSHAKE_MICROS)),
+        ("one client's requests per turn", format!("{} us", limits::VISIT_NANOS / 1000)),
+        ("work per turn that can wait", format!("{} ms", limits::TURN_NANOS / 1_000_000)),
         (
             "SASL token size",
             format!(
@@ -925,15 +924,12 @@ fn the_table_of_limits_is_true() {
                 "{}, {} or {}",
                 limits::CONN_PENDING_MAX,
                 mib(limits::CONN_PENDING_BYTES_MAX),
-                millis(limits::VISIT_NANOS)
+                millis(2 * limits::VISIT_NANOS)
             ),
         ),
         ("four-letter words that query all shards", format!("{} per second per shard", limits::SURVEYS_PER_SECOND)),
         ("bytes of pending writes, all clients", mib(limits::OUTSTANDING_BYTES_MAX)),
-        (
-            "reply bytes sent per turn",
-            format!("{}, {} to one client", mib(limits::TURN_SENT_BYTES), mib(limits::SEND_CHUNK_BYTES)),
-        ),
+        ("bytes sent to one client at a time", mib(limits::SEND_CHUNK_BYTES)),
         (
             "input that is read while replies wait",
             format!(

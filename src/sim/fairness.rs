@@ -44,7 +44,7 @@ enum Abuse {
 const ABUSES: [Abuse; 6] =
     [Abuse::Lists, Abuse::MultiReads, Abuse::Unread, Abuse::HalfFrames, Abuse::Watches, Abuse::SetWatches];
 
-/// The number of children of /wide. A list of them has the price of a fifth of a visit.
+/// The number of children of /wide. A list of them has the price of less than half a visit.
 const CHILDREN: usize = 2_000;
 
 /// The price of the most expensive request here: a setWatches, whose bytes are charged with its first slice.
@@ -123,7 +123,7 @@ impl Rig {
         let mut rng = Rng::new(seed);
         let mut settings = Settings::defaults(ShardId(0), 1, 2000);
         settings.visit_nanos = *rng.pick(&[100_000, limits::VISIT_NANOS]);
-        settings.turn_nanos = 4 * settings.visit_nanos;
+        settings.turn_nanos = 2 * settings.visit_nanos;
         settings.allowance.memory_bytes = rng.between(4 << 20, 32 << 20) as usize;
         let (turn_nanos, memory_bytes) = (settings.turn_nanos, settings.allowance.memory_bytes as u64);
         match bug {
@@ -202,9 +202,8 @@ impl Rig {
 
     fn check_turn(&mut self) -> Result<(), String> {
         let report = self.shard_report();
-        // Both halves of a turn may end with a request that costs more than is left, and each client gets a small
-        // allowance.
-        let little = 2 * self.clients.len() as u64 * self.turn_nanos / 4 / 10;
+        // Each client gets a small allowance, and a turn may end with a request that costs more than is left.
+        let little = self.clients.len() as u64 * self.turn_nanos / 2 / 5;
         let bound = self.turn_nanos + little + COSTLIEST_NANOS;
         if report.client_turn_nanos_max > bound {
             return Err(format!("a turn took {} ns, {bound} at most were due", report.client_turn_nanos_max));

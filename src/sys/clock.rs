@@ -1,6 +1,6 @@
 //! `Now`, read once per turn: the monotonic clock for timeouts, the wall clock for ctime and mtime.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ringkeeper_wire::base::{Instant, Now, WallMs};
 use rustix::time::{ClockId, clock_gettime};
@@ -15,6 +15,11 @@ pub fn now() -> Now {
 pub fn mono() -> Instant {
     let mono = clock_gettime(ClockId::Boottime);
     Instant(mono.tv_sec as u64 * 1_000_000 + mono.tv_nsec as u64 / 1000)
+}
+
+/// The CPU time that the calling thread has used. Reading it takes a system call.
+pub fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 fn wall() -> WallMs {

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_machines::replica::{self, Replica};
-use ringkeeper_machines::shard::{self, EphemeralList, Shard, WatchList};
+use ringkeeper_machines::shard::{self, Lists, Shard};
 use ringkeeper_state::mail::metrics::{Counter, Metrics};
 use ringkeeper_state::mail::{Report, ShardReport, SurveyKind};
+use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{Now, limits};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
+
+use super::words::aside_if_long;
 
 /// Work for the machine `M`, whose effects are `E`. Clients of that executor wait while it runs.
 pub type MachineCall<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
@@ -141,6 +143,13 @@ impl Machines {
         self.executors()?.shards[number].ask(call).await
     }
 
+    /// Runs `call` on a shard, however late. The caller bounds the number of such calls.
+    pub(super) fn tell_shard(&self, number: usize, call: MachineCall<Shard, shard::Effects>) {
+        if let Ok(executors) = self.executors() {
+            (executors.shards[number].sender)(call);
+        }
+    }
+
     pub fn shard_count(&self) -> Result<usize, Unanswered> {
         Ok(self.executors()?.shards.len())
     }
@@ -206,7 +215,7 @@ impl Machines {
     }
 
     /// The report, and the most processor time that one executor may have spent on it.
-    async fn gather(&self, kind: SurveyKind) -> Result<(Report, Duration), Unanswered> {
+    pub(super) async fn gather(&self, kind: SurveyKind) -> Result<(Report, Duration), Unanswered> {
         let (mut shards, mut costs) = (Vec::new(), Vec::new());
         for number in 0..if kind.needs_shards() { self.shard_count()? } else { 0 } {
             let (part, cost) = self.gather_part(number, kind).await?;
@@ -217,38 +226,23 @@ impl Machines {
         Ok((Report { shards, replica }, cost + costs.into_iter().max().unwrap_or_default()))
     }
 
-    /// One shard's part, and its processor time. Between two slices of its watches the shard serves its clients.
+    /// One shard's part, and its processor time. This thread may share an executor's CPU, so its time counts too.
     async fn gather_part(&self, number: usize, kind: SurveyKind) -> Result<(ShardReport, Duration), Unanswered> {
-        let begin = move |shard: &mut Shard, _, _: &mut shard::Effects| {
-            with_cpu_time(|| (shard.report_without_lists(kind), EphemeralList::of(shard, kind)))
-        };
-        let ((mut part, ephemerals), mut cost) = self.shard_at(number, begin).await?;
-        if let Some(mut list) = ephemerals {
-            // This thread may share an executor's CPU, so its time counts too.
-            while let (true, took) = with_cpu_time(|| list.copy_slice()) {
-                cost += took;
-                tokio::task::yield_now().await;
-            }
-            list.fill(&mut part);
+        let (mut lists, mut cost) =
+            self.shard_at(number, move |shard, _, _| with_cpu_time(|| Lists::begin(shard, kind))).await?;
+        while let Some(cursor) = lists.cursor() {
+            let (slice, copying) =
+                self.shard_at(number, move |shard, _, _| with_cpu_time(|| cursor.copy_slice(shard))).await?;
+            let ((), adding) = with_cpu_time(|| lists.add(slice));
+            cost += copying + adding;
         }
-        let Some(mut list) = WatchList::of(kind) else { return Ok((part, cost)) };
-        loop {
-            let slice = move |shard: &mut Shard, _, _: &mut shard::Effects| {
-                (with_cpu_time(|| shard.list_watches(&mut list)), list)
-            };
-            let ((has_more, took), longer) = self.shard_at(number, slice).await?;
-            (list, cost) = (longer, cost + took);
-            if !has_more {
-                list.fill(&mut part);
-                return Ok((part, cost));
-            }
-        }
+        let (part, finishing) = aside_if_long(lists.line_count(), || with_cpu_time(|| lists.finish())).await;
+        Ok((part, cost + finishing))
     }
 }
 
 /// The result of `work`, and the processor time that it took.
 fn with_cpu_time<T>(work: impl FnOnce() -> T) -> (T, Duration) {
-    let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
-    let before = used();
-    (work(), used().saturating_sub(before))
+    let before = clock::thread_cpu_time();
+    (work(), clock::thread_cpu_time().saturating_sub(before))
 }

@@ -7,6 +7,7 @@
 //!   authorization.rs  who may read data, and who may change something
 //!   origin.rs         the host name that a request used, and proxies
 //!   machines.rs       machine calls: short functions that an executor runs on its machine between two requests
+//!   words.rs          the four-letter words with lists
 //! ```
 //!
 //! An executor only copies what is asked for. Sorting, text and waiting for a slow reader happen here.
@@ -32,6 +33,7 @@ mod routes;
 mod scrape;
 mod slow;
 mod transactions;
+mod words;
 pub(crate) mod znode_limits;
 
 use std::io;
@@ -51,6 +53,7 @@ use ringkeeper_wire::base::limits;
 pub use routes::{ROUTES, Route};
 pub use slow::{SlowRequest, slow_requests};
 use tokio::sync::{Mutex, Semaphore};
+pub use words::ListWords;
 
 /// The state of every route.
 #[derive(Clone)]
@@ -93,6 +96,18 @@ pub fn start(
     auth: AuthRules,
     pages: impl Fn(&Control) -> Router,
 ) -> io::Result<()> {
+    start_with_words(listeners, machines, &ListWords::default(), config, auth, pages)
+}
+
+/// As [`start`]. The thread also takes the orders of `words`.
+pub fn start_with_words(
+    listeners: Vec<HttpListener>,
+    machines: Machines,
+    words: &ListWords,
+    config: &Config,
+    auth: AuthRules,
+    pages: impl Fn(&Control) -> Router,
+) -> io::Result<()> {
     let control = Control {
         machines,
         config: Arc::new(config.clone()),
@@ -112,7 +127,10 @@ pub fn start(
         .max_blocking_threads(8)
         .thread_name("control-work")
         .build()?;
-    runtime.spawn(control.scanner.clone().run(control.machines.clone()));
+    words.connect(runtime.handle().clone(), control.machines.clone());
+    if !listeners.is_empty() {
+        runtime.spawn(control.scanner.clone().run(control.machines.clone()));
+    }
     for http_listener in listeners {
         let _inside = runtime.enter();
         let pages = if http_listener.purpose == Purpose::Admin { pages(&control) } else { Router::new() };

@@ -1,4 +1,4 @@
-//! The answers that are lists: connections, sessions, ephemerals (parity FL-31..FL-36, FL-42, FL-43).
+//! The answers that are lists: connections, watches, sessions, ephemerals (parity FL-31..FL-36, FL-42, FL-43).
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -63,6 +63,42 @@ pub(super) fn connections(report: &Report) -> String {
     }
     text.push('\n');
     text
+}
+
+/// The answer to wchs.
+pub(super) fn watch_summary(report: &Report) -> String {
+    let connections: u64 = report.shards.iter().map(|shard| shard.watching_connections).sum();
+    let pairs: u64 = report.shards.iter().map(|shard| shard.watch_pairs).sum();
+    let mut paths = Vec::from_iter(report.shards.iter().flat_map(|shard| &shard.watched_paths));
+    paths.sort();
+    paths.dedup();
+    format!("{connections} connections watching {} paths\nTotal watches:{pairs}\n", paths.len())
+}
+
+/// The answer to wchc.
+pub(super) fn watches_by_session(report: &Report) -> String {
+    let mut text = String::new();
+    for (session, paths) in report.shards.iter().flat_map(|shard| &shard.watches).filter(|it| !it.1.is_empty()) {
+        writeln!(text, "{session}").expect(FITS);
+        paths.iter().for_each(|path| text.extend(["\t", path, "\n"]));
+    }
+    text + "\n"
+}
+
+/// The answer to wchp.
+pub(super) fn watches_by_path(report: &Report) -> String {
+    let mut pairs = Vec::new();
+    for (session, paths) in report.shards.iter().flat_map(|shard| &shard.watches) {
+        pairs.extend(paths.iter().map(|path| (path, *session)));
+    }
+    pairs.sort();
+    pairs.dedup();
+    let mut text = String::new();
+    for of_path in pairs.chunk_by(|one, other| one.0 == other.0) {
+        writeln!(text, "{}", of_path[0].0).expect(FITS);
+        of_path.iter().for_each(|(_, session)| writeln!(text, "\t{session}").expect(FITS));
+    }
+    text + "\n"
 }
 
 /// The answer to dump.

@@ -6,6 +6,8 @@
 //!   shard (text) <--Report-- replica: Survey::on_surveyed <--------Surveyed---------+
 //! ```
 //!
+//! The control thread gathers the surveys for HTTP and for words with lists (`shard/lists.rs`).
+//!
 //! Shard and replica both use this folder, but it depends on neither. The text of an answer depends only on a
 //! [`ringkeeper_state::mail::Report`]. So do the AdminServer's JSON (`fields.rs`) and the page for Prometheus
 //! (`prometheus.rs`).
@@ -22,7 +24,6 @@ mod prometheus;
 pub mod recipes;
 mod render;
 mod survey;
-mod watch_text;
 
 pub use audit::{AuditLine, audit_lines};
 pub use executors::{ExecutorLoad, Work};
@@ -30,4 +31,3 @@ pub use prometheus::{Exporter, Metric, Process, ZnodeRatios, catalogue, scrape_e
 pub use render::{not_whitelisted, render};
 pub use ringkeeper_state::words::{KeeperFlags, KeeperWord, Whitelist, Word};
 pub use survey::{Gathered, Survey};
-pub(crate) use watch_text::WatchText;

@@ -8,7 +8,7 @@ use ringkeeper_wire::phrases::CANNOT_DIAL;
 
 use super::Word;
 use super::lists::Detail;
-use super::{WatchText, lists, monitor};
+use super::{lists, monitor};
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
 
@@ -45,13 +45,12 @@ pub fn render(word: Word, report: &Report) -> String {
         Word::Cons => lists::connections(report),
         Word::Dump => lists::dump(report),
         Word::Mntr => monitor::monitor(report),
-        Word::Wchs | Word::Wchc | Word::Wchp => match WatchText::begin(word, report) {
-            Some(text) => text.finish(report),
-            None => format!(
-                "{} is not executed because its list does not fit into ringkeeper.clientMemoryMb.\n",
-                word.name()
-            ),
-        },
+        Word::Wchs | Word::Wchc | Word::Wchp if report.is_too_long() => {
+            format!("{} is not executed because its list does not fit into ringkeeper.clientMemoryMb.\n", word.name())
+        }
+        Word::Wchs => lists::watch_summary(report),
+        Word::Wchc => lists::watches_by_session(report),
+        Word::Wchp => lists::watches_by_path(report),
         Word::Hash => replica.digests.iter().map(|(zxid, digest)| format!("{:x}: {digest}\n", zxid.0)).collect(),
         // Never asked for: if the whitelist allows it, it is not treated as a word.
         Word::TelnetClose => String::new(),

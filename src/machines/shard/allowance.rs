@@ -171,7 +171,9 @@ impl ReadHandler<'_> {
             return;
         }
         self.clients.conns.trim();
-        while self.clients.memory() > self.clients.allowance.memory_bytes && self.words().drop_word_request(now, out) {}
+        while self.clients.memory() > self.clients.allowance.memory_bytes
+            && self.words().drop_longest_word_reply(now, out)
+        {}
         while self.clients.memory() > self.clients.allowance.memory_bytes
             && self.drop_largest_read(PIECE_BYTES, now, out)
         {}

@@ -1,14 +1,16 @@
-//! How much work one client may cause in a turn, so that none keeps the core from the others.
+//! The budget of a turn. All work that grows with the data or the clients draws on it, the driver's work too.
 //!
 //! A shard has no clock, so costs are estimates. A *visit* serves the requests of one connection until its budget is
-//! used up. The rest is deferred to the next turn, behind connections that were deferred before. A visit serves at
-//! least one request, however expensive. If that costs several budgets, the connection skips as many turns. When the
-//! budget of the whole turn is used up, only cheap requests are served for the rest of it.
+//! used up. The rest is deferred, behind connections that were deferred before. A visit serves at least one request,
+//! however expensive. If that costs several budgets, the connection skips as many turns. When the budget of the whole
+//! turn is used up, only cheap requests are served for the rest of it.
+//!
+//! Each kind of work that can wait gets one *slice* in a turn: see [`TurnBudget::slice`].
 
 use std::collections::VecDeque;
 
 use ringkeeper_state::mail::metrics::Limit;
-use ringkeeper_wire::base::{ConnId, Now, limits};
+use ringkeeper_wire::base::{ConnId, Now};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::extension::Extension;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -31,8 +33,11 @@ pub const ENTRY: Cost = 100;
 /// The cost of reading a name and sorting it in.
 pub const SORTING: Cost = 2 * ENTRY;
 
-/// The cost of setting a watch again: a lookup of a znode, and a few cache misses.
-pub const WATCH: Cost = 500;
+/// The cost of setting a watch again, or of removing it: a few cache misses.
+pub const WATCH: Cost = 1_000;
+
+/// The cost of copying a watch event for one watcher.
+pub const EVENT: Cost = 100;
 
 /// The cost of `count` bytes that a client sends or is sent.
 pub fn bytes(count: usize) -> Cost {
@@ -47,11 +52,11 @@ pub struct TurnBudget {
     visit_min: Cost,
     turn_max: Cost,
     spent: Cost,
+    /// Only cheap requests are served when `spent` gets here.
+    turn_end: Cost,
     /// The visit is over when `spent` gets here.
     visit_end: Cost,
     turn_cost_max: Cost,
-    /// The watch events of this turn, counted for each watcher.
-    events: usize,
     /// Connections with requests that no visit had budget for, oldest first.
     deferred: VecDeque<ConnId>,
 }
@@ -60,12 +65,12 @@ impl TurnBudget {
     pub fn new(visit_max: Cost, turn_max: Cost) -> TurnBudget {
         TurnBudget {
             visit_max,
-            visit_min: visit_max / 10,
+            visit_min: visit_max / 5,
             turn_max,
             spent: 0,
+            turn_end: turn_max,
             visit_end: visit_max,
             turn_cost_max: 0,
-            events: 0,
             deferred: VecDeque::new(),
         }
     }
@@ -74,7 +79,7 @@ impl TurnBudget {
     /// requests of an ordinary client.
     #[inline]
     pub fn begin_visit(&mut self) {
-        let rest = self.turn_max.saturating_sub(self.spent);
+        let rest = self.turn_end.saturating_sub(self.spent);
         self.visit_end = self.spent + rest.clamp(self.visit_min, self.visit_max);
     }
 
@@ -88,10 +93,26 @@ impl TurnBudget {
         self.spent += cost;
     }
 
-    /// Returns how many watch events this turn has with these.
-    pub fn count_events(&mut self, count: usize) -> usize {
-        self.events += count;
-        self.events
+    /// What one kind of work may cost now: the rest of the turn's budget, but at least a quarter of what the turn has
+    /// cost so far. So no work starves on a shard that cheap requests keep busy.
+    #[inline]
+    pub fn slice(&self) -> Cost {
+        self.turn_max.saturating_sub(self.spent).max(self.spent / 4).max(1)
+    }
+
+    /// Charges for as many of `wanted` steps as fit into the visit, but for one at least. Returns their number.
+    pub fn take_steps_of_visit(&mut self, wanted: usize, step: Cost) -> usize {
+        self.take_steps(self.visit_end.saturating_sub(self.spent), wanted, step)
+    }
+
+    fn take_steps(&mut self, room: Cost, wanted: usize, step: Cost) -> usize {
+        let count = room.div_ceil(step).max(1).min(wanted as Cost);
+        self.charge(count * step);
+        count as usize
+    }
+
+    pub fn has_room_for(&self, cost: Cost) -> bool {
+        self.spent + cost < self.turn_end
     }
 
     #[inline]
@@ -102,11 +123,11 @@ impl TurnBudget {
     /// The limit for the total cost of one connection's queue: all of it may have to be served at once, when the
     /// client's next write is committed.
     pub fn queue_cost_max(&self) -> Cost {
-        self.visit_max
+        self.visit_max.saturating_mul(2)
     }
 
     fn is_turn_over(&self) -> bool {
-        self.spent >= self.turn_max
+        self.spent >= self.turn_end
     }
 
     /// Whether a request of this cost has to wait for the next turn, because the budget of this one is used up.
@@ -115,10 +136,11 @@ impl TurnBudget {
         self.is_turn_over() && cost() > self.visit_min
     }
 
+    #[inline]
     fn begin_turn(&mut self) {
         self.turn_cost_max = self.turn_cost_max.max(self.spent);
         self.spent = 0;
-        self.events = 0;
+        self.turn_end = self.turn_max;
     }
 
     /// The estimated cost of the most expensive turn so far.
@@ -132,43 +154,57 @@ impl Shard {
     ///
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
+        self.continue_work(true, now, out);
+        self.begin_turn();
+    }
+
+    /// The second half of [`Shard::on_turn_end`], for a driver that charges its own work between the halves.
+    #[doc(hidden)]
+    #[inline]
+    pub fn begin_turn(&mut self) {
         self.clients.budget.begin_turn();
-        // The usual case calls nothing, and so saves no registers.
-        if self.clients.watches.forgotten_count() > 0 || self.has_deferred_work() || self.reads().exceeds_memory_limit()
-        {
-            self.catch_up(now, out);
-        }
+    }
+
+    /// As [`TurnBudget::slice`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn slice_nanos(&self) -> Cost {
+        self.clients.budget.slice()
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn charge(&mut self, cost: Cost) {
+        self.clients.budget.charge(cost);
+    }
+
+    /// The first half of [`Shard::on_turn_end`]: one slice of each kind of deferred work. Returns whether events are
+    /// left.
+    #[doc(hidden)]
+    #[inline]
+    pub fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut Effects) -> bool {
+        (self.has_deferred_work() || self.reads().exceeds_memory_limit()) && self.catch_up(takes_requests, now, out)
     }
 
     #[inline(never)]
-    fn catch_up(&mut self, now: Now, out: &mut Effects) {
-        self.clients.watches.sweep(limits::WATCHES_AT_ONCE);
-        if self.has_deferred_work() {
+    fn catch_up(&mut self, takes_requests: bool, now: Now, out: &mut Effects) -> bool {
+        if takes_requests {
             self.serve_deferred(now, out);
-            self.send_deferred_events(now, out);
-            if self.clients.word_requests.has_work() {
-                self.work_on_lists(now, out);
-            }
             if self.barriers.is_due() {
                 self.barriers.ask_for_barrier(&mut self.counters, &self.settings, out);
             }
-            self.clients.budget.begin_turn();
         }
-        self.reads().enforce_memory_limit(now, out);
-    }
-
-    /// The part of [`Shard::on_turn_end`] that takes no request, for the other turns. Returns whether there were events.
-    #[doc(hidden)]
-    pub fn send_deferred_events(&mut self, now: Now, out: &mut Effects) -> bool {
-        self.clients.budget.events = 0;
-        let has_events = !self.clients.deferred_events.is_empty();
-        if has_events {
+        if !self.clients.deferred_events.is_empty() {
             self.changes().send_deferred_events(now, out);
         }
-        has_events
+        let Clients { budget, watches, .. } = &mut self.clients;
+        watches.sweep(budget.take_steps(budget.slice(), watches.forgotten_count(), WATCH));
+        self.reads().enforce_memory_limit(now, out);
+        !self.clients.deferred_events.is_empty()
     }
 
     fn serve_deferred(&mut self, now: Now, out: &mut Effects) {
+        self.clients.budget.turn_end = self.clients.budget.spent + self.clients.budget.slice();
         for _ in 0..self.clients.budget.deferred.len() {
             let Some(conn) = self.clients.budget.deferred.pop_front() else { break };
             let Some(c) = self.clients.conns.get_mut(conn).filter(|c| c.is_deferred) else { continue };
@@ -194,20 +230,19 @@ impl Shard {
         self.clients.budget.defers(|| op().map_or(0, |op| self.cost(op, payload)))
     }
 
-    /// Whether work is deferred: requests that have come already, events, many watches of closed connections, lists
-    /// for four-letter words, or a read barrier to ask for. The driver gets no other notice of it, so its
-    /// next turn must follow at once.
+    /// Whether work is deferred: requests that have come already, events, watches of closed connections, or a read
+    /// barrier to ask for. The driver gets no other notice of it, so its next turn must follow at once.
     #[inline]
     pub fn has_left(&self) -> bool {
         self.has_deferred_work()
     }
 
     /// As [`Shard::has_left`], which is the name in the library's interface.
+    #[inline]
     pub fn has_deferred_work(&self) -> bool {
         !self.clients.budget.deferred.is_empty()
             || !self.clients.deferred_events.is_empty()
-            || self.clients.watches.forgotten_count() > limits::WATCHES_AT_ONCE
-            || self.clients.word_requests.has_work()
+            || self.clients.watches.forgotten_count() > 0
             || self.barriers.is_due()
     }
 

@@ -8,6 +8,7 @@ use ringkeeper_state::watch::Watcher;
 use ringkeeper_wire::base::{Now, Perms, ShardId, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 
+use super::budget::{self, Cost, EVENT};
 use super::handlers::ChangeHandler;
 use super::liveness::is_quiet;
 use super::{Effects, mark_dirty};
@@ -75,7 +76,8 @@ impl ChangeHandler<'_> {
             .get(path)
             .filter(|node| node.acl_id() != AclId::OPEN)
             .map(|node| (node.acl_id(), self.committed.tree.acl_list(node.acl_id()).clone()));
-        let defers = self.clients.budget.count_events(hit.len()) >= self.settings.entries_at_once;
+        let cost = EVENT.max(budget::bytes(self.events.event_scratch.len()));
+        let defers = !self.clients.budget.has_room_for(hit.len() as Cost * cost);
         let (mut place, mut count) = (None, 0);
         for &watcher in hit {
             if let Some((id, list)) = &list {
@@ -104,6 +106,7 @@ impl ChangeHandler<'_> {
                     c.stats.sent += 1;
                     count += 1;
                     mark_dirty(c, out);
+                    self.clients.budget.charge(cost);
                     if needs_check {
                         self.limit_events(watcher, now, out);
                     }
@@ -136,31 +139,30 @@ impl ChangeHandler<'_> {
         self.reads().enforce_memory_limit(now, out);
     }
 
-    /// Copies as many deferred events as a turn can send.
+    /// Copies one slice of the deferred events.
     #[cold]
     pub(super) fn send_deferred_events(&mut self, now: Now, out: &mut Effects) {
         if self.liveness.is_tick_overdue(now.mono) {
             self.liveness.withhold_expired(self.clients, now.mono);
         }
-        let (mut watchers, mut bytes) = (0, 0);
+        let mut room = self.clients.budget.slice();
         while let Some(watcher) = self.clients.deferred_events.oldest()
-            && watchers < self.settings.entries_at_once.max(1)
-            && bytes < limits::TURN_SENT_BYTES
+            && room > 0
         {
             if let Some(c) = self.clients.conns.in_slot(watcher).filter(|c| is_quiet(c, now.mono)) {
                 self.liveness.withhold_event(c);
             }
-            watchers += 1;
-            bytes += self.send_deferred_events_to(watcher, now, out);
+            let cost = self.send_deferred_events_to(watcher, now, out);
+            self.clients.budget.charge(cost);
+            room = room.saturating_sub(cost);
         }
     }
 
-    /// Returns the number of bytes.
     #[cold]
-    pub(super) fn send_deferred_events_to(&mut self, watcher: Watcher, now: Now, out: &mut Effects) -> usize {
+    pub(super) fn send_deferred_events_to(&mut self, watcher: Watcher, now: Now, out: &mut Effects) -> Cost {
         let bytes = self.clients.copy_deferred_events(watcher, out);
         self.limit_events(watcher, now, out);
-        bytes
+        budget::REQUEST + budget::bytes(bytes)
     }
 
     #[inline(always)]

@@ -103,7 +103,7 @@ impl DeferredEvents {
             }
             self.queue.pop_front();
         }
-        *self = DeferredEvents::default();
+        *self = DeferredEvents { by_watcher: std::mem::take(&mut self.by_watcher), ..DeferredEvents::default() };
         None
     }
 }

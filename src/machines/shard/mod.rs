@@ -39,7 +39,6 @@ mod conn;
 mod console;
 mod counters;
 mod deferred_events;
-mod ephemeral_list;
 mod handlers;
 mod handshake;
 mod input;
@@ -47,6 +46,7 @@ mod keeper_writes;
 mod large_reads;
 mod later_events;
 mod lending;
+mod lists;
 mod liveness;
 mod long_reply;
 mod outstanding;
@@ -67,7 +67,6 @@ mod slow;
 mod throttle;
 mod tls;
 mod undelivered;
-mod watch_list;
 mod watches;
 mod wider_reads;
 mod word_replies;
@@ -91,8 +90,8 @@ pub use conn::java_address;
 use conn::{Conn, Phase, Replies};
 pub use console::{ChangeInfo, ClientInfo, Samples, WatchInfo};
 use counters::Counters;
-pub use ephemeral_list::EphemeralList;
 use handshake::Gate;
+pub use lists::{ListCursor, ListSlice, Lists};
 use liveness::Liveness;
 use queue::Pending;
 use ringkeeper_auth::sasl::TicketOrder;
@@ -104,7 +103,7 @@ pub use sasl::{Authenticator, Login};
 pub use settings::Settings;
 pub use throttle::{ConnectionThrottle, TokenBucket};
 pub use tls::SecureNews;
-pub use watch_list::WatchList;
+pub use words::ListOrder;
 
 /// The state of one core that serves clients: its connections, their watches, and a read-only copy of the tree.
 ///
@@ -243,7 +242,7 @@ impl Shard {
                 self.committed.listings.on_tree_replaced(false);
             }
             ToShard::Survey { ticket, kind } => self.on_survey(ticket, kind, out),
-            ToShard::Report { conn, kind, report } => self.words().on_report(conn, kind, report, now, out),
+            ToShard::Report { conn, kind, report } => self.words().on_report(conn, kind, &report, now, out),
         }
     }
 

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use super::clients::{Clients, expires_ms};
 use super::committed::Committed;
 use super::conn::{Conn, Phase};
-use super::{EphemeralList, Settings, Shard, WatchList};
+use super::{Lists, Settings, Shard};
 
 impl Shard {
     /// The znodes as far as they are committed.
@@ -18,28 +18,33 @@ impl Shard {
 
     /// Collects the numbers for a survey of this kind. The reset kinds clear their counters first.
     pub fn report(&mut self, kind: SurveyKind) -> ShardReport {
-        let mut report = self.report_without_watches(kind);
-        if let Some(mut list) = WatchList::of(kind) {
-            while self.list_watches(&mut list) {}
-            list.fill(&mut report);
+        let mut report = self.survey_part(kind);
+        if matches!(kind, SurveyKind::Watches | SurveyKind::WatchSummary) {
             // The server's own surveys spare themselves this work.
             report.watched_paths = self.clients.watches.data_paths().map(Box::from).collect();
             report.watched_paths.sort_unstable();
-            report.watches.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
         }
         report
     }
 
-    /// As [`Shard::report`], for a caller who makes the [`WatchList`] in slices.
+    /// As [`Shard::report`], but lists no watches.
     pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
-        let mut report = self.report_without_lists(kind);
-        EphemeralList::of(self, kind).into_iter().for_each(|list| list.fill(&mut report));
-        report
+        match kind {
+            SurveyKind::Watches | SurveyKind::WatchSummary => self.report_without_lists(kind),
+            _ => self.survey_part(kind),
+        }
     }
 
-    /// As [`Shard::report_without_watches`], for a caller who makes the [`EphemeralList`] too.
-    #[doc(hidden)]
-    pub fn report_without_lists(&mut self, kind: SurveyKind) -> ShardReport {
+    /// The shard's part of a survey, in one piece.
+    pub(super) fn survey_part(&mut self, kind: SurveyKind) -> ShardReport {
+        let mut lists = Lists::begin(self, kind);
+        while let Some(cursor) = lists.cursor() {
+            lists.add(cursor.copy_slice(self));
+        }
+        lists.finish()
+    }
+
+    pub(super) fn report_without_lists(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
                 self.clients.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
@@ -68,19 +73,6 @@ impl Shard {
         };
         if kind == SurveyKind::Metrics {
             report.tls_handshakes = self.clients.conns.iter().filter(|c| c.tls.in_handshake).count() as u64;
-        }
-        let is_listed = |c: &&Conn| match kind {
-            SurveyKind::Connections { secure } => c.tls.on_secure_port == secure,
-            _ => true,
-        };
-        if matches!(kind, SurveyKind::Connections { .. } | SurveyKind::AllConnections | SurveyKind::Dump) {
-            report.connections = self
-                .clients
-                .conns
-                .iter()
-                .filter(is_listed)
-                .map(|c| self.clients.conn_report(&self.settings, c))
-                .collect();
         }
         report
     }

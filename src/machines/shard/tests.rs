@@ -16,6 +16,7 @@ pub(super) mod rig;
 mod sasl;
 mod slices;
 mod slow_readers;
+mod turns;
 mod watches;
 mod words;
 mod writes;

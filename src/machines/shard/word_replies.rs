@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Limit;
 use ringkeeper_wire::base::{ConnId, Now, limits};
 
@@ -20,7 +21,10 @@ const READERS_MAX: usize = 256;
 /// How long a reader may take nothing while others wait for its place, in milliseconds.
 const CONTENDED_TIMEOUT_MS: u64 = 500;
 
-type Text = Arc<String>;
+/// First pieces that are handed out between two ticks, in bytes.
+const BEGUN_BYTES_MAX: usize = 4 << 20;
+
+type Text = Arc<Bytes>;
 
 #[derive(Debug, Default)]
 pub(super) struct WordReplies {
@@ -61,9 +65,9 @@ impl WordReplies {
 
 impl WordHandler<'_> {
     /// Sends `text` to these connections, and closes them.
-    pub(super) fn reply_to_words(&mut self, callers: &[ConnId], text: String, now: Now, out: &mut Effects) {
+    pub(super) fn reply_to_words(&mut self, callers: &[ConnId], text: impl Into<Bytes>, now: Now, out: &mut Effects) {
         self.counters.stats.sent += callers.len() as u64;
-        let text = Arc::new(text);
+        let text = Text::new(text.into());
         if text.len() <= SMALL_REPLY_BYTES {
             return callers.iter().for_each(|conn| self.send_piece(*conn, &text, 0, now, out));
         }
@@ -88,7 +92,7 @@ impl WordHandler<'_> {
     fn begin_word_replies(&mut self, now: Now, out: &mut Effects) {
         let readers_max =
             (self.word_reply_bytes_max() / (SOCKET_BYTES + limits::ANSWER_PIECE_BYTES)).clamp(1, READERS_MAX);
-        while self.clients.word_requests.replies.begun_bytes < limits::TURN_SENT_BYTES {
+        while self.clients.word_requests.replies.begun_bytes < BEGUN_BYTES_MAX {
             let WordReplies { short, long, readers, begun_bytes, .. } = &mut self.clients.word_requests.replies;
             let Some((conn, text)) = short.pop().or_else(|| long.pop_if(|_| readers.len() < readers_max)) else {
                 break;
@@ -110,7 +114,7 @@ impl WordHandler<'_> {
     fn send_piece(&mut self, conn: ConnId, text: &Text, from: usize, now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let to = text.len().min(from + limits::ANSWER_PIECE_BYTES);
-        c.output.extend_from_slice(&text.as_bytes()[from..to]);
+        c.output.extend_from_slice(&text[from..to]);
         c.last_active = now.mono;
         mark_dirty(c, out);
         if to == text.len() {
@@ -152,7 +156,7 @@ impl WordHandler<'_> {
         true
     }
 
-    pub(super) fn reset_callers(&mut self, callers: &[ConnId], now: Now, out: &mut Effects) {
+    fn reset_callers(&mut self, callers: &[ConnId], now: Now, out: &mut Effects) {
         for conn in callers {
             self.counters.metrics.meet(Limit::ClientMemory);
             self.clients.abort_for_fault(

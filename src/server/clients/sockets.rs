@@ -5,13 +5,17 @@
 //! sent from the shard's own buffer, with one `send` for each connection and turn. A client that does not read fills
 //! only its own buffer. It is served again when the kernel reports room.
 //!
-//! For a TLS client, `tls.rs` stands between the socket and the shard. `held.rs` joins the sends of a busy turn with
-//! later ones. `lent.rs` sends long replies without a copy. `backlog.rs` follows replies in the kernel.
+//! For a TLS client, `tls.rs` stands between the socket and the shard. `sending.rs` chooses what a turn sends.
+//! `held.rs` joins the sends of a busy turn with later ones. `lent.rs` sends long replies without a copy. `backlog.rs`
+//! follows replies in the kernel.
 
 mod backlog;
 mod handshakes;
 mod held;
 mod lent;
+mod sending;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -50,8 +54,8 @@ pub struct ClientSockets {
     opened: usize,
     /// Paused connections that their clients have closed. Each tick looks at them again.
     ended_unread: Vec<ConnId>,
-    /// Connections with output for which this turn had no time.
-    unsent: Vec<ConnId>,
+    /// Connections with output for which no turn had time yet, oldest first.
+    unsent: VecDeque<ConnId>,
     held: Held,
     /// Connections whose sockets may hold many unsent bytes.
     backlogs: VecDeque<ConnId>,
@@ -70,6 +74,8 @@ pub struct ClientSockets {
     spare: Effects,
     /// Filled only while `flush` sends; kept for its capacity.
     outgoing: Vec<Outgoing>,
+    /// The same for the connections with lent replies.
+    lending: Vec<ConnId>,
     handshakes: Handshakes,
     /// Connections on spare descriptors, and when each must have asked its word.
     probes: VecDeque<(ConnId, Instant)>,
@@ -136,9 +142,9 @@ impl Conn {
     }
 
     /// Leaves the output to a later turn.
-    fn postpone(&mut self, id: ConnId, unsent: &mut Vec<ConnId>) {
+    fn postpone(&mut self, id: ConnId, unsent: &mut VecDeque<ConnId>) {
         if !std::mem::replace(&mut self.unsent, true) {
-            unsent.push(id);
+            unsent.push_back(id);
         }
     }
 
@@ -167,21 +173,13 @@ struct Closing {
     had_session: bool,
 }
 
-/// How many sockets are closed in one turn. The system calls for each take about 15 us. So if a thousand clients leave
-/// at once, the others do not wait for all of them.
-const CLOSES_PER_TURN: usize = 16;
-
-/// The same for sockets that their clients have closed, which take fewer calls.
-const ENDS_PER_TURN: usize = 2 * CLOSES_PER_TURN;
+/// What the turn's budget is charged for closing a socket.
+const CLOSE_NANOS: u64 = 40_000;
 
 /// How long a silent connection may hold a spare descriptor.
 const SPARE_MS: u64 = 1_000;
 
-/// So many connections that have only watch events are served in one turn.
-const EVENT_SENDS_PER_TURN: usize = 128;
-
-/// Output up to this size is always sent, however much other clients get. It is enough for the replies to an ordinary
-/// client.
+/// Replies up to this size are always sent, however much other clients get. It is enough for an ordinary client.
 const SMALL_BYTES: usize = 16 * 1024;
 
 /// Sent bytes are removed from the front of an output when they are at least this many, and half of the output.
@@ -202,7 +200,7 @@ impl ClientSockets {
             ending: VecDeque::new(),
             opened: 0,
             ended_unread: Vec::new(),
-            unsent: Vec::new(),
+            unsent: VecDeque::new(),
             held: Held::new()?,
             backlogs: VecDeque::new(),
             closing: VecDeque::new(),
@@ -214,6 +212,7 @@ impl ClientSockets {
             last_tick: Instant::default(),
             spare: Effects::default(),
             outgoing: Vec::new(),
+            lending: Vec::new(),
             handshakes: Handshakes::new(keyring),
             probes: VecDeque::new(),
         })
@@ -330,10 +329,13 @@ impl ClientSockets {
         out: &mut Effects,
         mut take_mail: impl FnMut(&mut M, &mut Effects) -> bool,
     ) -> bool {
-        // Ends keep pace with arrivals, so that their sockets cannot pile up.
-        for _ in 0..ENDS_PER_TURN + std::mem::take(&mut self.opened) {
-            let Some(id) = self.ending.pop_front() else { break };
-            self.enqueue(id);
+        let opened = std::mem::take(&mut self.opened);
+        if !self.ending.is_empty() {
+            // Ends keep pace with arrivals, so that their sockets cannot pile up.
+            for _ in 0..take_closes(self.ending.len(), machine) + opened {
+                let Some(id) = self.ending.pop_front() else { break };
+                self.enqueue(id);
+            }
         }
         if self.ready.is_empty() {
             return false;
@@ -401,147 +403,28 @@ impl ClientSockets {
         !(self.ready.is_empty() && self.ending.is_empty())
     }
 
-    /// Carries out all effects in `out` except the mail.
-    pub fn flush(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
-        if !self.unsent.is_empty() {
-            let fresh = out.dirty.len();
-            for id in self.unsent.drain(..) {
-                if let Some(conn) = get(&mut self.conns, id) {
-                    conn.unsent = false;
-                    out.dirty.push(id);
-                }
-            }
-            out.dirty.rotate_left(fresh); // Those that have waited come first.
+    /// Sends the turn's replies. Only then each kind of work that can wait gets its slice. Returns whether the next
+    /// turn must follow at once.
+    pub fn end_turn(
+        &mut self,
+        takes_requests: bool,
+        machine: &mut impl ShardMachine,
+        engine: &mut Engine,
+        now: Now,
+        out: &mut Effects,
+    ) -> bool {
+        self.flush(machine, engine, now, out);
+        if takes_requests {
+            self.run_handshakes(machine, engine, now, out);
         }
-        if out.dirty.len() > EVENT_SENDS_PER_TURN {
-            self.postpone_events(&mut out.dirty, machine);
-        }
-        self.release_held(&mut out.dirty, now.mono);
-        let (mut sent, mut lent) = (0, 0);
-        // A flush may cause new output, when a paused connection is served again. The loop ends, because every round
-        // sends the output of the one before, or leaves it for later.
-        while !(out.dirty.is_empty() && out.close.is_empty() && out.resume.is_empty()) {
-            let mut work = std::mem::take(&mut self.spare);
-            std::mem::swap(&mut work.dirty, &mut out.dirty);
-            std::mem::swap(&mut work.close, &mut out.close);
-            std::mem::swap(&mut work.resume, &mut out.resume);
-            // Closed connections come first: `finish_closing` sends their last replies.
-            for close in work.close.drain(..) {
-                let conn = close.conn;
-                self.close(close, engine, machine, now);
-                machine.on_hangup(conn, out);
-            }
-            self.hold(&mut work.dirty, machine, now.mono);
-            work.dirty.retain(|&id| {
-                let has_time = sent < limits::TURN_SENT_BYTES;
-                let is_lent = machine.is_lending(id);
-                sent += if is_lent { 0 } else { self.prepare_send(id, has_time, machine) };
-                is_lent
-            });
-            self.send(engine, machine, now, out);
-            for id in work.dirty.drain(..) {
-                match self.send_lent(id, lent < lent::TURN_BYTES, machine, now, out) {
-                    Sent::Bytes(count) => lent += count,
-                    Sent::Failed => self.hang_up(id, engine, machine, out),
-                }
-            }
-            for id in work.resume.drain(..) {
-                if get(&mut self.conns, id).is_some_and(|conn| conn.readable) {
-                    self.enqueue(id);
-                }
-            }
-            self.spare = work;
-        }
-    }
-
-    /// Leaves the events of a herd to later turns, so that other clients' replies do not wait for all of them.
-    fn postpone_events(&mut self, dirty: &mut Vec<ConnId>, machine: &impl ShardMachine) {
-        // Each turn looks at all that wait, so a large herd gets longer turns.
-        let mut room = EVENT_SENDS_PER_TURN.max(dirty.len() / 16);
-        dirty.retain(|&id| {
-            let Some(conn) = get(&mut self.conns, id).filter(|_| machine.has_only_events(id)) else { return true };
-            if room > 0 {
-                room -= 1;
-                return true;
-            }
-            conn.postpone(id, &mut self.unsent);
-            false
-        });
-    }
-
-    /// Whether there is more work to do at once: output to send, sockets to close, and, if `may_read` allows to read
-    /// from clients, requests.
-    pub fn has_work(&self, machine: &impl ShardMachine, may_read: bool) -> bool {
-        !self.unsent.is_empty()
+        let has_events = machine.continue_work(takes_requests, now, out);
+        self.flush_postponed(machine, engine, now, out);
+        self.finish_closing(machine);
+        machine.begin_turn();
+        has_events
+            || !self.unsent.is_empty()
             || self.has_closing()
-            || may_read && (self.has_ready() || self.handshakes.has_any() || machine.has_left())
-    }
-
-    /// Prepares a connection's output for sending: all of it, or as much as is sent at a time. Returns the number of
-    /// bytes.
-    fn prepare_send(&mut self, id: ConnId, has_time: bool, machine: &mut impl ShardMachine) -> usize {
-        let Some(conn) = get(&mut self.conns, id) else { return 0 };
-        conn.held = false;
-        if conn.full || conn.in_flight {
-            return 0;
-        }
-        let output = machine.output(id);
-        let from = conn.sent;
-        if !has_time && output.len() - from > SMALL_BYTES {
-            conn.postpone(id, &mut self.unsent);
-            return 0;
-        }
-        let to = output.len().min(from + limits::SEND_CHUNK_BYTES);
-        conn.in_flight = true;
-        let socket = conn.stream.as_raw_fd();
-        self.outgoing.push(match &mut conn.secure {
-            None => Outgoing { conn: id, socket, bytes: std::mem::take(output), from, to, sent: Sent::Bytes(0) },
-            Some(secure) => secure.prepare_send(id, socket, &output[from..to]),
-        });
-        if to - from == limits::ANSWER_PIECE_BYTES && machine.reads_long_answer(id) {
-            // The kernel would take megabytes for a caller who does not read, and charge them to this server's control
-            // group.
-            let _ = SockRef::from(&conn.stream).set_send_buffer_size(limits::ANSWER_PIECE_BYTES);
-        }
-        to - from
-    }
-
-    /// Sends the prepared output. The shard gets back all its unsent output before any of the sends is reported to it.
-    fn send(&mut self, engine: &mut Engine, machine: &mut impl ShardMachine, now: Now, out: &mut Effects) {
-        let mut outgoing = std::mem::take(&mut self.outgoing);
-        engine.send(&mut outgoing);
-        let mut secured = Vec::new();
-        for Outgoing { conn: id, bytes, from, to, sent, .. } in &mut outgoing {
-            let (Some(conn), Sent::Bytes(count)) = (get(&mut self.conns, *id), *sent) else { continue };
-            conn.in_flight = false;
-            conn.full = *from + count < *to;
-            conn.backlog.on_sent(*id, count, &mut self.backlogs);
-            match &mut conn.secure {
-                None => conn.sent = *from + count,
-                Some(secure) => {
-                    conn.sent += secure.finish_send(bytes, *from + count);
-                    std::mem::swap(bytes, machine.output(*id));
-                    secured.push((*id, secure.take_memory_change(), secure.is_over()));
-                }
-            }
-            conn.drop_sent(bytes);
-            *machine.output(*id) = std::mem::take(bytes);
-        }
-        for job in outgoing.drain(..) {
-            match job.sent {
-                Sent::Bytes(_) => machine.on_flushed(job.conn, now, out),
-                Sent::Failed => self.hang_up(job.conn, engine, machine, out),
-            }
-        }
-        self.outgoing = outgoing;
-        for (id, change, is_over) in secured {
-            if let Some(change) = change {
-                machine.on_secure(id, SecureNews::Weighs(change), now, out);
-            }
-            if is_over {
-                self.hang_up(id, engine, machine, out);
-            }
-        }
+            || takes_requests && (self.has_ready() || self.handshakes.has_any() || machine.has_left())
     }
 
     fn close(&mut self, close: Close, engine: &mut Engine, machine: &mut impl ShardMachine, now: Now) {
@@ -573,8 +456,11 @@ impl ClientSockets {
     }
 
     /// Sends the last replies of a few connections that the shard has closed, and closes their sockets.
-    pub fn finish_closing(&mut self) {
-        for _ in 0..CLOSES_PER_TURN {
+    fn finish_closing(&mut self, machine: &mut impl ShardMachine) {
+        if !self.has_closing() {
+            return;
+        }
+        for _ in 0..take_closes(self.closing.len(), machine) {
             let Some((token, mut conn)) = self.closing.pop_front() else { return };
             match conn.send() {
                 true => self.release(conn.stream, conn.peer),
@@ -663,7 +549,7 @@ impl ClientSockets {
             self.close(Close { conn, abort: false }, engine, machine, now);
         }
         while self.has_closing() {
-            self.finish_closing();
+            self.finish_closing(machine);
         }
         self.lingering.is_empty()
     }
@@ -707,6 +593,13 @@ impl ClientSockets {
             self.ready.push(id);
         }
     }
+}
+
+/// Charges for as many of the `wanted` closes as fit into a slice of the turn, and returns their number.
+fn take_closes(wanted: usize, machine: &mut impl ShardMachine) -> usize {
+    let count = machine.slice_nanos().div_ceil(CLOSE_NANOS).min(wanted as u64);
+    machine.charge(count * CLOSE_NANOS);
+    count as usize
 }
 
 fn get(conns: &mut [Option<Conn>], id: ConnId) -> Option<&mut Conn> {

@@ -21,6 +21,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringkeeper_console::control::ListWords;
 use ringkeeper_machines::{replica, shard};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::{ToReplica, ToShard};
@@ -61,6 +62,21 @@ pub struct ShardSide<S> {
     pub audit_log: Option<Arc<AuditLog>>,
     /// Authenticates clients that come with Kerberos; `None` when there are none.
     pub logins: Option<Logins<ConnId>>,
+    pub list_words: ListWords,
+}
+
+impl<S: ShardMachine> ShardSide<S> {
+    /// As [`ClientSockets::end_turn`], and hands the shard's orders to other threads.
+    fn end_turn(&mut self, takes_requests: bool, engine: &mut Engine, now: Now, out: &mut shard::Effects) -> bool {
+        let has_work = self.sockets.end_turn(takes_requests, &mut self.machine, engine, now, out);
+        if let Some(logins) = &self.logins {
+            out.logins.drain(..).for_each(|order| logins.submit(order));
+        }
+        while let Some(order) = self.machine.take_list_order() {
+            self.list_words.submit(order);
+        }
+        has_work
+    }
 }
 
 /// The replica, with its mail, its disk and its connections to other members.
@@ -110,8 +126,7 @@ pub struct Driver<S, R> {
     arrived: Vec<Arrival>,
     shard_out: shard::Effects,
     replica_out: replica::Effects,
-    /// Mail from shards that the replica has not had time for. While there is any, the shard here takes in no new
-    /// requests.
+    /// Mail from shards that the replica has not had time for. Further mail waits with the shards meanwhile.
     replica_backlog: VecDeque<ToReplica>,
     /// Mail for the shard of this executor.
     shard_mail: Vec<ToShard>,
@@ -148,9 +163,6 @@ const WAKE: u64 = u64::MAX;
 const TICK: u64 = u64::MAX - 1;
 const ACCEPT: u64 = u64::MAX - 2;
 const ALARM: u64 = u64::MAX - 3;
-
-/// How long the replica handles mail from shards before it turns to other members and the disk again.
-const ORDERING_MAX: Duration = Duration::from_millis(2);
 
 /// The clock is read once for this many small writes.
 const UNTIMED_WRITES: usize = 16;
@@ -261,6 +273,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         self.saw_all_quiet = quiescing && self.stop.all_quiet();
         let mut busy = self.open_connections(now, phase);
         let mut read_all = true;
+        let has_full_mail = self.shard_out.mail.len() >= limits::MAILBOX_MESSAGES;
 
         if let Some(shard) = &mut self.shard {
             let out = &mut self.shard_out;
@@ -284,11 +297,9 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 self.stalls.end_stage(stalls::COMMITS, clock::mono());
             }
             calls.run(machine, now, out);
-            read_all = !quiescing && to_replica.has_room() && self.replica_backlog.is_empty();
+            read_all = !quiescing && to_replica.has_room() && !has_full_mail;
             if read_all {
                 busy |= sockets.read(machine, &mut self.engine, now, out, take_mail);
-                sockets.run_handshakes(machine, &mut self.engine, now, out);
-                machine.on_turn_end(now, out);
             }
             self.stalls.end_stage(stalls::REQUESTS, clock::mono());
         }
@@ -309,25 +320,18 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         {
             busy |= self.exchange(now);
         }
-        let mut sent_events = false;
-        if let Some(shard) = &mut self.shard {
-            sent_events = !read_all && shard.machine.send_deferred_events(now, &mut self.shard_out);
-            if let Some(logins) = &shard.logins {
-                self.shard_out.logins.drain(..).for_each(|order| logins.submit(order));
-            }
-            shard.sockets.flush(&mut shard.machine, &mut self.engine, now, &mut self.shard_out);
-            shard.sockets.finish_closing();
-        }
+        let shard_has_work =
+            self.shard.as_mut().is_some_and(|it| it.end_turn(read_all, &mut self.engine, now, &mut self.shard_out));
         self.send_mail();
         self.advance_stop(phase);
         // The poller does not report this work again: mail for the replica here, sockets that are not read to the end,
         // events that did not fit.
         self.work_left = polled == Polled::Part
-            || sent_events
+            || shard_has_work
+            || has_full_mail
             || !self.shard_out.mail.is_empty()
             || !self.shard_mail.is_empty()
             || !self.replica_backlog.is_empty()
-            || self.shard.as_ref().is_some_and(|shard| shard.sockets.has_work(&shard.machine, read_all))
             || self.peers().is_some_and(Peers::has_work);
         busy || self.work_left
     }
@@ -443,16 +447,20 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if let Some(peers) = &mut replica.peers {
             busy |= peers.receive(&mut replica.machine, &self.engine.poller, now, out);
         }
-        if self.replica_backlog.is_empty() && !replica.from_shards.is_empty() {
-            self.replica_backlog.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
-        }
-        if let Some(ShardSide { to_replica: Route::Local, .. }) = &self.shard {
+        if self.replica_backlog.is_empty() {
+            if !replica.from_shards.is_empty() {
+                self.replica_backlog.extend(replica.from_shards.iter_mut().flat_map(Inbox::drain));
+            }
             self.replica_backlog.extend(self.shard_out.mail.drain(..));
         }
         if !self.replica_backlog.is_empty() {
             busy = true;
-            feed_replica(&mut replica.machine, &mut self.replica_backlog, now, out);
+            let slice = self.shard.as_ref().map_or(limits::TURN_NANOS, |shard| shard.machine.slice_nanos());
+            feed_replica(&mut replica.machine, &mut self.replica_backlog, Duration::from_nanos(slice), now, out);
             replica.machine.on_ordered(clock::mono());
+            if !self.replica_backlog.is_empty() {
+                self.shard.iter_mut().for_each(|shard| shard.machine.charge(slice));
+            }
         }
         replica.disk.take_news(&mut self.news);
         for news in self.news.drain(..) {
@@ -597,7 +605,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 }
                 let Some(shard) = &mut self.shard else { return true };
                 let since = *self.closing_since.get_or_insert(now.mono);
-                while shard.machine.send_deferred_events(now, &mut self.shard_out) {}
+                while shard.machine.continue_work(false, now, &mut self.shard_out) {}
                 let done = shard.sockets.close_all(&mut self.engine, &mut shard.machine, now);
                 done || now.mono.millis_since(since) >= LAST_REPLIES_MS
             }
@@ -694,10 +702,11 @@ fn quiet_work(mail: &ToShard, shard: ShardId) -> Option<usize> {
     is_quiet.then(|| entries.iter().map(|entry| entry.changes.len().max(1)).sum())
 }
 
-/// Gives the replica the mail of shards, for [`ORDERING_MAX`] at most.
+/// Gives the replica the mail of shards, until `slice` has passed.
 fn feed_replica(
     machine: &mut impl ReplicaMachine,
     replica_backlog: &mut VecDeque<ToReplica>,
+    slice: Duration,
     now: Now,
     out: &mut replica::Effects,
 ) {
@@ -712,7 +721,7 @@ fn feed_replica(
         let Some(mail) = replica_backlog.pop_front() else { return replica_backlog.clear() };
         let reads_clock = !mail.is_small_write() || count % UNTIMED_WRITES == 0;
         machine.on_mail(mail, now, out);
-        if reads_clock && since.is_some_and(|since| since.elapsed() >= ORDERING_MAX) {
+        if reads_clock && since.is_some_and(|since| since.elapsed() >= slice) {
             return;
         }
     }

@@ -15,7 +15,7 @@ use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_state::writers::Unsaved;
-use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid};
+use ringkeeper_wire::base::{ConnId, Instant, LinkId, Now, Zxid, limits};
 
 use super::helper::News;
 use super::wake::Wake;
@@ -47,8 +47,24 @@ pub trait ShardMachine: Send + 'static {
     fn has_watches(&self) -> bool {
         true
     }
-    fn send_deferred_events(&mut self, _now: Now, _out: &mut shard::Effects) -> bool {
+    #[doc(hidden)]
+    fn begin_turn(&mut self) {}
+    #[doc(hidden)]
+    fn slice_nanos(&self) -> u64 {
+        limits::TURN_NANOS
+    }
+    #[doc(hidden)]
+    fn charge(&mut self, _nanos: u64) {}
+    #[doc(hidden)]
+    fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {
+        if takes_requests {
+            self.on_turn_end(now, out);
+        }
         false
+    }
+    #[doc(hidden)]
+    fn take_list_order(&mut self) -> Option<shard::ListOrder> {
+        None
     }
     fn count(&mut self, _counter: Counter) {}
     fn on_refused(&mut self, _peer: IpAddr, _reason: &str, _now: Now) {
@@ -147,8 +163,25 @@ pub trait ReplicaMachine: Send + 'static {
 }
 
 impl ShardMachine for shard::Shard {
-    fn send_deferred_events(&mut self, now: Now, out: &mut shard::Effects) -> bool {
-        self.send_deferred_events(now, out)
+    #[inline]
+    fn begin_turn(&mut self) {
+        self.begin_turn();
+    }
+    #[inline]
+    fn slice_nanos(&self) -> u64 {
+        self.slice_nanos()
+    }
+    #[inline]
+    fn charge(&mut self, nanos: u64) {
+        self.charge(nanos);
+    }
+    #[inline]
+    fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {
+        self.continue_work(takes_requests, now, out)
+    }
+    #[inline]
+    fn take_list_order(&mut self) -> Option<shard::ListOrder> {
+        self.take_list_order()
     }
     fn has_watches(&self) -> bool {
         self.has_watches()

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ringkeeper_sys::clock::thread_cpu_time;
 use ringkeeper_wire::base::{Instant, Throttle};
-use rustix::time::{ClockId, clock_gettime};
 
 const STALL_MS: u64 = 50;
 
@@ -18,7 +18,7 @@ pub const COMMITS: &str = "commits and new connections";
 pub const REQUESTS: &str = "requests";
 pub const TIMERS: &str = "timers";
 pub const REPLICATION: &str = "replication";
-pub const REPLIES: &str = "replies";
+pub const REPLIES: &str = "replies and deferred work";
 
 pub struct Stalls {
     stage_began: Instant,
@@ -88,10 +88,6 @@ impl Stall {
         let thread = std::thread::current();
         tracing::info!(executor = thread.name(), most_in, cpu_ms, without_cpu_ms, left_out, "an executor has stalled");
     }
-}
-
-fn thread_cpu_time() -> Duration {
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
 
 #[cfg(test)]

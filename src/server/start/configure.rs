@@ -89,6 +89,7 @@ fn boot_and_serve(
     host.certificates = Certificates::new(clients_keys.iter().chain(&members_keys).cloned());
     let (first, machines, effective) = (host.clone(), reloader.machines.clone(), reloader.effective.clone());
     let (board, bounds) = (setup.host.clone(), reloader.history.clone());
+    let list_words = ringkeeper_console::control::ListWords::default();
     let extras = Extras {
         stopper: None,
         handshake_rules: HandshakeRules::new(config),
@@ -100,6 +101,7 @@ fn boot_and_serve(
         trimmer: super::heap::Trimmer::new(),
         peer_output_bytes_max: Some(peer_output_bytes_max(config)),
         machines: machines.clone(),
+        list_words: list_words.clone(),
     };
     serve_with(
         setup,
@@ -107,7 +109,7 @@ fn boot_and_serve(
         |dirs, now| {
             // Not before the server has taken the signals, which the thread would get otherwise.
             audit_log.map_or(Ok(()), AuditLog::start).map_err(|error| ServeError::Boot(error.to_string()))?;
-            http::start(config, auth_rules(&config.auth), &machines, &effective, &bounds)?;
+            http::start(config, auth_rules(&config.auth), &machines, &list_words, &effective, &bounds)?;
             if let Some(keyring) = members_keys.clone().filter(|_| config.quorum.secure.is_on)
                 && let Err(error) = first.certificates.start_trials(keyring, machines.clone())
             {
@@ -126,6 +128,7 @@ fn boot_and_serve(
                 tracing::warn!(code = "RK1302", %error, "cannot start the history thread: a purge may delete history");
                 booted.replica.spare_history(false);
             }
+            booted.shards.iter_mut().for_each(Shard::delegate_lists);
             // The first client may come before the first tick.
             booted.replica.on_host(first.facts());
             Ok(booted)

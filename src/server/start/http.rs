@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use ringkeeper_config::{Config, ConsoleMode, HttpPort};
-use ringkeeper_console::control::{self, HttpListener, Keys, Machines, Purpose};
+use ringkeeper_console::control::{self, HttpListener, Keys, ListWords, Machines, Purpose};
 use ringkeeper_console::{Effective, HistoryBounds};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_wire::base::limits;
@@ -24,11 +24,12 @@ pub fn descriptors(config: &Config) -> usize {
     ports(config).count() * (limits::HTTP_CONNECTIONS_MAX + 8)
 }
 
-/// Starts the control thread, if it has a port. Call it after the signals are taken.
+/// Starts the control thread. Call it after the signals are taken.
 pub fn start(
     config: &Config,
     auth: AuthRules,
     machines: &Machines,
+    words: &ListWords,
     effective: &Effective,
     bounds: &HistoryBounds,
 ) -> Result<(), ServeError> {
@@ -43,10 +44,7 @@ pub fn start(
         }
         listeners.push(bound);
     }
-    if listeners.is_empty() {
-        return Ok(());
-    }
-    control::start(listeners, machines.clone(), config, auth, |control| {
+    control::start_with_words(listeners, machines.clone(), words, config, auth, |control| {
         control.follow_history_bounds(bounds.clone());
         ringkeeper_console::router(control, effective.clone())
     })

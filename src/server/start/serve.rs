@@ -8,7 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use ringkeeper_config::{CpuSet, EnginePreference};
-use ringkeeper_console::control::{CallSender, Machines};
+use ringkeeper_console::control::{CallSender, ListWords, Machines};
 use ringkeeper_machines::replica::{self, GuardSettings, PeerPort};
 use ringkeeper_machines::shard;
 use ringkeeper_sys::clock;
@@ -241,6 +241,7 @@ pub(super) struct Extras {
     pub peer_output_bytes_max: Option<usize>,
     /// Is told the load of each executor.
     pub machines: Machines,
+    pub list_words: ListWords,
 }
 
 pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
@@ -285,14 +286,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
     };
     let mut plan =
         Plan::build(&setup, booted, listeners, peer_listeners, disk, &lock, descriptors).map_err(cannot_start)?;
-    for replica in plan.assignments.iter_mut().flat_map(|it| &mut it.replica) {
-        replica.writer_log = writer_log.clone();
-        if let (Some(peers), Some(bytes_max)) = (&mut replica.peers, extras.peer_output_bytes_max) {
-            peers.limit_output(bytes_max);
-        }
-    }
-    let shards = plan.assignments.iter_mut().flat_map(|it| &mut it.shard);
-    shards.for_each(|it| it.sockets.set_handshake_rules(extras.handshake_rules.clone()));
+    plan.equip(writer_log.as_ref(), extras.peer_output_bytes_max, &extras.handshake_rules, &extras.list_words);
     let stop = plan.stop.clone();
     let monitor_handle = monitor.start(stop.clone()).map_err(cannot_start)?;
     connect_calls(&plan, connect);
@@ -555,13 +549,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
     ) -> io::Result<Plan<S, R>> {
         let places = &setup.places;
         let shard_count = booted.shards.len();
-        let replica_at = places.iter().position(|place| place.replica).expect("one place hosts the replica");
-        assert_eq!(places.iter().filter(|place| place.replica).count(), 1, "one place hosts the replica");
-        let at: Vec<usize> = (0..shard_count)
-            .map(|shard| {
-                places.iter().position(|place| place.shard == Some(shard as u16)).expect("every shard has a place")
-            })
-            .collect();
+        let (replica_at, at) = hosts(places, shard_count);
         let wakes = places.iter().map(|_| Wake::new()).collect::<io::Result<Vec<_>>>()?;
         let stop = Stop::new(wakes.clone(), shard_count)?;
         let loads: Vec<Arc<Load>> = at.iter().map(|_| Arc::new(Load::new(descriptors, at.len()))).collect();
@@ -590,14 +578,19 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
                 routes.push(Route::Remote(out));
                 Some(end)
             };
-            let sockets = ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?;
-            let audit_log = setup.trail.clone().filter(|audit_log| audit_log.refuses_writes());
             let acceptor_side = setup.kerberos.clone().map(kerberos::Side::Accepts);
-            let logins = acceptor_side.map(|side| kerberos::start(side, wakes[index].clone())).transpose()?;
-            let (calls, acceptor) = (MachineCalls::new(&wakes[index]), None);
-            let side =
-                ShardSide { machine, calls, sockets, arrivals, acceptor, to_replica, from_replica, logins, audit_log };
-            assignments[index].shard = Some(side);
+            assignments[index].shard = Some(ShardSide {
+                machine,
+                calls: MachineCalls::new(&wakes[index]),
+                sockets: ClientSockets::new(setup.admission.clone(), loads[shard].clone(), setup.keyring.clone())?,
+                arrivals,
+                acceptor: None,
+                to_replica,
+                from_replica,
+                logins: acceptor_side.map(|side| kerberos::start(side, wakes[index].clone())).transpose()?,
+                audit_log: setup.trail.clone().filter(|audit_log| audit_log.refuses_writes()),
+                list_words: ListWords::default(),
+            });
         }
         let client_listeners = Arc::new(News::new(wakes[at[0]].clone()));
         let mut acceptor =
@@ -625,6 +618,26 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         Ok(Plan { stop, assignments, says: booted.says })
     }
 
+    /// Gives the executors their parts of the [`Extras`].
+    fn equip(
+        &mut self,
+        writer_log: Option<&Arc<writer_log::WriterLog>>,
+        peer_output_bytes_max: Option<usize>,
+        handshake_rules: &HandshakeRules,
+        list_words: &ListWords,
+    ) {
+        for replica in self.assignments.iter_mut().flat_map(|it| &mut it.replica) {
+            replica.writer_log = writer_log.cloned();
+            if let (Some(peers), Some(bytes_max)) = (&mut replica.peers, peer_output_bytes_max) {
+                peers.limit_output(bytes_max);
+            }
+        }
+        for shard in self.assignments.iter_mut().flat_map(|it| &mut it.shard) {
+            shard.sockets.set_handshake_rules(handshake_rules.clone());
+            shard.list_words = list_words.clone();
+        }
+    }
+
     /// Starts every executor and waits until each runs. Returns the threads, and what the one with the least got.
     fn start(mut self) -> Result<(Vec<JoinHandle<()>>, IoBackend), ServeError> {
         let (started, backends) = mpsc::channel();
@@ -647,6 +660,14 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
         let least = all.into_iter().max_by_key(|backend| backend.missing.is_some()).expect("a server has an executor");
         Ok((threads, least))
     }
+}
+
+/// The numbers of the places of the replica and of each shard.
+fn hosts(places: &[Place], shard_count: usize) -> (usize, Vec<usize>) {
+    assert_eq!(places.iter().filter(|place| place.replica).count(), 1, "one place hosts the replica");
+    let replica_at = places.iter().position(|place| place.replica).expect("counted above");
+    let host = |shard| places.iter().position(|place| place.shard == Some(shard)).expect("every shard has a place");
+    (replica_at, (0..shard_count as u16).map(host).collect())
 }
 
 /// The file descriptors that clients must leave to the executors and to the other ports.

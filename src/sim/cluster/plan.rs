@@ -531,6 +531,11 @@ impl Plan {
         settings.serves_from_start = self.is_standalone();
         settings.words = ringkeeper_machines::admin::Whitelist::parse(Some("*"), false);
         settings.entries_at_once = self.slice(usize::from(shard));
+        if settings.entries_at_once < ringkeeper_wire::base::limits::ENTRIES_AT_ONCE {
+            // A turn has time for so many events, and a visit for a few requests.
+            settings.turn_nanos = 100 * settings.entries_at_once as u64;
+            settings.visit_nanos = 10_000;
+        }
         settings
     }
 }

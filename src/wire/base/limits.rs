@@ -76,8 +76,7 @@ pub const TLS_SESSION_BYTES: usize = 12 * 1024;
 /// Bytes of a client's TLS handshake that may wait to be processed. Most of them are certificates.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 64 * 1024;
 
-/// The time that one turn spends on TLS handshakes, in microseconds; a handshake under way is not interrupted. With a
-/// key of 2048 bits one takes about a millisecond.
+/// Without effect: handshakes draw on [`TURN_NANOS`].
 pub const TURN_HANDSHAKE_MICROS: u64 = 500;
 
 /// The memory for all clients' buffers, waiting requests, watches and identities, if neither the machine's memory nor
@@ -133,13 +132,14 @@ pub const SLOW_PATH_BYTES: usize = 256;
 
 /// One connection's budget in a turn of its shard, in nanoseconds as `shard/budget.rs` estimates them. Its other
 /// requests wait for the next turn.
-pub const VISIT_NANOS: u64 = 1_000_000;
+pub const VISIT_NANOS: u64 = 500_000;
 
-/// All connections' budget in a turn. Beyond it each gets a tenth of [`VISIT_NANOS`], more than ordinary clients need.
-pub const TURN_NANOS: u64 = 4_000_000;
+/// The budget of a turn, for all work that can be left to a later one. Beyond it each connection gets a fifth of
+/// [`VISIT_NANOS`], more than ordinary clients need.
+pub const TURN_NANOS: u64 = 1_000_000;
 
 /// Names that a reply lists in one piece, or work that takes as long. A longer reply is written in slices, and other
-/// clients are served in between. A slice is well below [`VISIT_NANOS`].
+/// clients are served in between. A slice is below [`VISIT_NANOS`].
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
 /// The most children in one page. It also ends before its reply is longer than `jute.maxbuffer`.
@@ -163,8 +163,7 @@ pub const READ_BYTES_MAX: usize = 1 << 30;
 #[doc(hidden)]
 pub const MULTI_READ_FRAMES: usize = 16;
 
-/// Bytes written to sockets in a turn. Beyond it those with little to send are still served, the others in the next
-/// turn.
+/// Without effect: sends draw on [`TURN_NANOS`].
 pub const TURN_SENT_BYTES: usize = 4 << 20;
 
 /// Replies are held for the commit of their client's next write only in a turn with at least this many such clients,
@@ -209,8 +208,7 @@ pub const ACL_ENTRIES_MAX: usize = 1000;
 /// many.
 pub const MULTI_OPS_MAX: usize = 20_000;
 
-/// Watches that are set again for a reconnecting client, or removed for a closed one, in one piece; others are served
-/// between the pieces.
+/// Without effect: work on watches draws on [`TURN_NANOS`].
 pub const WATCHES_AT_ONCE: usize = 2048;
 
 /// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent

@@ -30,7 +30,7 @@ fn expensive_requests_wait_for_cheap_ones_of_other_clients() {
     let lists: Vec<u8> = (1..=910).flat_map(list).collect();
     rig.shard.on_bytes(greedy, &lists, rig.now, &mut rig.out);
     let mut answered = heads(&rig.output(greedy)).len();
-    assert!((50..150).contains(&answered), "{answered} lists in one visit");
+    assert!((25..75).contains(&answered), "{answered} lists in one visit");
     assert!(rig.shard.has_deferred_work() && !rig.shard.wants_input(greedy));
     let mut turns = 0;
     while rig.shard.has_deferred_work() {
@@ -43,7 +43,7 @@ fn expensive_requests_wait_for_cheap_ones_of_other_clients() {
         turns += 1;
     }
     assert_eq!(answered, 910);
-    assert!((8..20).contains(&turns), "{turns} turns");
+    assert!((16..40).contains(&turns), "{turns} turns");
     assert!(rig.shard.wants_input(greedy) && rig.out.resume.contains(&greedy));
 }
 
@@ -57,8 +57,8 @@ fn many_expensive_clients_share_one_turn_budget() {
         rig.shard.on_bytes(conn, &lists, rig.now, &mut rig.out);
         answered += heads(&rig.output(conn)).len();
     }
-    // Four connections use up the turn's 4 ms. Each of the others gets 0.1 ms.
-    assert!((700..1000).contains(&answered), "{answered}");
+    // Two connections use up the turn's 1 ms. Each of the others gets 0.1 ms.
+    assert!((400..600).contains(&answered), "{answered}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ fn a_client_that_does_not_read_its_replies_gets_no_more() {
     let mut seen = 3;
     while seen < 10 {
         rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+        rig.end_turn();
         let more = frames(&rig.output(conn)).len();
         assert!(more > 0);
         seen += more;
@@ -90,7 +91,7 @@ fn too_many_writes_under_way_pause_those_who_have_some() {
 
 #[test]
 fn the_queue_behind_a_write_is_bounded() {
-    let mut rig = Rig::with(|settings| settings.visit_nanos = settings.turn_nanos);
+    let mut rig = Rig::with(|settings| settings.visit_nanos = 4 * settings.turn_nanos);
     let conn = rig.connect();
     rig.shard.clients.outstanding.requests_max = usize::MAX;
     let reads: Vec<u8> = (2..6000).flat_map(|xid| get_data(xid, "/", false)).collect();

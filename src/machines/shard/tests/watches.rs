@@ -1,7 +1,7 @@
 //! Watches, from the request to the event on the wire.
 
 use ringkeeper_state::mail::ToShard;
-use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId, limits};
+use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId};
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
@@ -192,7 +192,7 @@ fn a_thousand_watchers_are_told_with_one_encoding() {
 }
 
 /// `count` creations in one batch, below as many watchers. The odd ones watch the parent's children, the others all.
-fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
+pub fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
     rig.commit(&create("/p", b""));
     let watchers: Vec<_> = (0..count).map(|_| rig.connect()).collect();
     for (number, conn) in watchers.iter().enumerate() {
@@ -206,17 +206,11 @@ fn fan_out(rig: &mut Rig, count: usize) -> Vec<ConnId> {
 }
 
 #[test]
-fn the_events_that_a_turn_copies_do_not_grow_with_the_commit() {
-    for count in [400, 1200] {
+fn each_watcher_gets_all_events_of_a_large_commit_in_order() {
+    for count in [40, 400] {
         let mut rig = Rig::new();
         let watchers = fan_out(&mut rig, count);
-        let copied = |rig: &mut Rig| watchers.iter().map(|conn| rig.shard.output(*conn).len()).sum::<usize>();
-        assert!(copied(&mut rig) < limits::ENTRIES_AT_ONCE * 40);
-        while rig.shard.has_left() {
-            let before = copied(&mut rig);
-            rig.shard.on_turn_end(rig.now, &mut rig.out);
-            assert!(copied(&mut rig) - before < limits::TURN_SENT_BYTES + count * 40);
-        }
+        rig.end_turn();
         let expected = [(0..count).map(|number| (1, format!("/p/{number}"))).collect(), vec![(4, "/p".into()); count]];
         for (number, conn) in watchers.iter().enumerate() {
             assert_eq!(events(&mut rig, *conn), expected[number % 2]);
@@ -226,7 +220,7 @@ fn the_events_that_a_turn_copies_do_not_grow_with_the_commit() {
 
 #[test]
 fn deferred_events_precede_the_next_reply_and_end_with_their_connection() {
-    let mut rig = Rig::with(|settings| settings.entries_at_once = 1);
+    let mut rig = Rig::with(|settings| settings.turn_nanos = 1);
     let watchers = fan_out(&mut rig, 3);
     rig.shard.on_bytes(watchers[2], &exists(2, "/p/2", false), rig.now, &mut rig.out);
     assert_eq!(heads(&rig.output(watchers[2])), [(-1, 0), (-1, 0), (-1, 0), (2, 0)]);
@@ -239,7 +233,7 @@ fn deferred_events_precede_the_next_reply_and_end_with_their_connection() {
 
 #[test]
 fn a_connection_that_the_server_closes_gets_its_deferred_events() {
-    let mut rig = Rig::with(|settings| settings.entries_at_once = 1);
+    let mut rig = Rig::with(|settings| settings.turn_nanos = 1);
     let watchers = fan_out(&mut rig, 3);
     assert_eq!(rig.shard.shed(100, rig.now, &mut rig.out), 3);
     assert!(watchers.iter().all(|conn| events(&mut rig, *conn).len() == 3));

@@ -1,7 +1,7 @@
 //! Four-letter words. The test plays the replica's part of the survey.
 
-use ringkeeper_state::mail::{HostFacts, ReplicaReport, SurveyKind, ToReplica, ToShard};
-use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId, limits};
+use ringkeeper_state::mail::{HostFacts, ReplicaReport, Report, SurveyKind, ToReplica, ToShard};
+use ringkeeper_wire::base::{Acl, ConnId, Id, Perms, SessionId};
 
 use super::rig::*;
 use crate::admin::{Survey, Whitelist};
@@ -123,7 +123,7 @@ fn words_must_be_whitelisted_and_come_first() {
 }
 
 /// Two sessions watch the same `count` paths.
-fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
+pub fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
     [(); 2].map(|()| {
         let conn = rig.connect();
         (0..count).rev().for_each(|number| rig.send(conn, &exists(1, &format!("/{number:039}"), true)));
@@ -132,22 +132,34 @@ fn with_watches(rig: &mut Rig, count: usize) -> [ConnId; 2] {
     })
 }
 
-/// Returns how many turns the answer has taken.
-fn ask_in_turns(rig: &mut Rig, conn: ConnId, word: &[u8]) -> usize {
-    let (mut survey, mut turns) = (Survey::new(1), 0);
+/// Plays the control thread.
+fn ask_for_list(rig: &mut Rig, conn: ConnId, word: &[u8]) {
+    rig.shard.delegate_lists();
     rig.pass_ms(1000);
     rig.send(conn, word);
-    play(rig, &mut survey);
-    while rig.shard.has_deferred_work() {
-        rig.shard.on_turn_end(rig.now, &mut rig.out);
-        play(rig, &mut survey);
-        turns += 1;
-    }
-    turns
+    let mut order = rig.shard.take_list_order().unwrap();
+    let report = Report { shards: vec![rig.shard.survey_part(order.kind)], ..Report::default() };
+    order.render(&report, Into::into);
+    order.answer(&mut rig.shard, rig.now, &mut rig.out);
 }
 
 #[test]
-fn many_watches_are_listed_in_slices_and_sent_in_pieces() {
+fn an_order_without_a_report_closes_its_callers_and_may_be_repeated() {
+    let mut rig = Rig::new();
+    rig.shard.delegate_lists();
+    let [first, second] = [rig.accept(), rig.accept()];
+    rig.send(first, b"cons");
+    let order = rig.shard.take_list_order().unwrap();
+    rig.send(second, b"stat");
+    rig.tick();
+    assert!(rig.shard.take_list_order().is_none(), "one of a kind at a time");
+    order.answer(&mut rig.shard, rig.now, &mut rig.out);
+    rig.tick();
+    assert!(rig.is_closed(first) && !rig.is_closed(second) && rig.shard.take_list_order().is_some());
+}
+
+#[test]
+fn a_long_list_of_watches_is_sent_in_pieces() {
     let mut rig = Rig::new();
     with_watches(&mut rig, 5000);
     let sessions = ["0x100000000000001", "0x100000000000002"];
@@ -160,7 +172,7 @@ fn many_watches_are_listed_in_slices_and_sent_in_pieces() {
         (b"wchp", by_path + "\n"),
     ] {
         let (conn, mut text) = (rig.accept(), Vec::new());
-        assert!(ask_in_turns(&mut rig, conn, word) > 5);
+        ask_for_list(&mut rig, conn, word);
         while let piece @ [_, ..] = &rig.output(conn)[..] {
             assert!(piece.len() <= ringkeeper_wire::base::limits::ANSWER_PIECE_BYTES);
             text.extend_from_slice(piece);
@@ -175,7 +187,7 @@ fn an_unread_answer_counts_as_memory_and_goes_before_any_session() {
     let mut rig = Rig::new();
     let watchers = with_watches(&mut rig, 5000);
     let (caller, before) = (rig.accept(), rig.shard.clients.memory());
-    ask_in_turns(&mut rig, caller, b"wchp");
+    ask_for_list(&mut rig, caller, b"wchp");
     assert!(rig.shard.clients.memory() > before + 400_000 && !rig.is_closed(caller));
     rig.shard.clients.allowance.memory_bytes = before + 1000;
     rig.end_turn();
@@ -183,24 +195,19 @@ fn an_unread_answer_counts_as_memory_and_goes_before_any_session() {
 }
 
 #[test]
-fn dump_copies_the_ephemerals_of_one_moment_in_slices() {
-    for slices in [2, 6] {
-        let mut rig = Rig::new();
-        let owners = [SessionId(1), SessionId(2)];
-        let mut expected = owners.map(|session| (session, Vec::<Box<str>>::new()));
-        for number in 0..slices * limits::WATCHES_AT_ONCE {
-            let path = format!("/{number}");
-            let acl = [Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }];
-            let entry = rig.entry(owners[number % 2], &create_with(&path, b"", &acl, true), None);
-            rig.deliver(vec![entry]);
-            expected[number % 2].1.push(path.into());
-        }
-        expected.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
-        rig.shard.on_mail(ToShard::Survey { ticket: 1, kind: SurveyKind::Dump }, rig.now, &mut rig.out);
-        (0..slices).for_each(|_| rig.shard.on_turn_end(rig.now, &mut rig.out));
-        assert!(rig.mail().is_empty());
-        rig.commit(&delete("/1"));
-        let Some(ToReplica::Surveyed { report, .. }) = rig.mail().pop() else { panic!("the list is not finished") };
-        assert_eq!(report.tree.unwrap().ephemerals, expected);
+fn dump_lists_the_ephemerals_of_one_moment() {
+    let mut rig = Rig::new();
+    let owners = [SessionId(1), SessionId(2)];
+    let mut expected = owners.map(|session| (session, Vec::<Box<str>>::new()));
+    for number in 0..100 {
+        let path = format!("/{number}");
+        let acl = [Acl { perms: Perms::ALL, id: Id::new("world", "anyone") }];
+        let entry = rig.entry(owners[number % 2], &create_with(&path, b"", &acl, true), None);
+        rig.deliver(vec![entry]);
+        expected[number % 2].1.push(path.into());
     }
+    expected.iter_mut().for_each(|(_, paths)| paths.sort_unstable());
+    let lists = crate::shard::Lists::begin(&mut rig.shard, SurveyKind::Dump);
+    rig.commit(&delete("/1"));
+    assert_eq!(lists.finish().tree.unwrap().ephemerals, expected);
 }

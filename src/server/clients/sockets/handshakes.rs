@@ -9,7 +9,7 @@ use ringkeeper_config::Config;
 use ringkeeper_machines::shard::Effects;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_sys::clock;
-use ringkeeper_wire::base::{ConnId, Instant, Now, Throttle, limits};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Throttle};
 
 use super::tls::{StreamState, TlsState};
 use super::{ClientSockets, Conn, Stage, get};
@@ -19,8 +19,8 @@ use crate::clients::waiting_room::WaitingRoom;
 use crate::executor::engine::Engine;
 use crate::executor::machines::ShardMachine;
 
-/// Handshakes get half as much time as the rest of the turn, so that a busy server still lets a fleet in; but no more
-/// than this.
+/// Handshakes get a slice of the turn's budget. In longer turns they get half as much time as the other work, so that
+/// a busy server still lets a fleet in; but no more than this.
 const TURN_MICROS_MAX: u64 = 10_000;
 /// Clients that dribble their handshakes hold up new ones for no longer.
 const BEGUN_FIRST_MS: u64 = 20;
@@ -174,7 +174,8 @@ impl ClientSockets {
         let has_work = |id| get(&mut self.conns, id).is_some_and(|conn| conn.unsent || machine.is_deferred(id));
         let (mut room, began) = (self.handshakes.pacing.room(now.mono, has_work), clock::mono());
         let others_us = self.handshakes.paused.map_or(0, |paused| began.micros_since(paused));
-        while clock::mono().micros_since(began) < (others_us / 2).clamp(limits::TURN_HANDSHAKE_MICROS, TURN_MICROS_MAX)
+        let slice_us = machine.slice_nanos().div_ceil(1000);
+        while clock::mono().micros_since(began) < (others_us / 2).max(slice_us).min(TURN_MICROS_MAX)
             && let Some((id, plain)) = self.handshakes.next(&mut room, now.mono)
         {
             let Some(conn) = get(&mut self.conns, id) else { continue };
@@ -192,6 +193,7 @@ impl ClientSockets {
                 self.enqueue(id);
             }
         }
+        machine.charge(clock::mono().micros_since(began).min(slice_us) * 1000);
         self.handshakes.paused = self.handshakes.has_any().then(clock::mono);
     }
 }

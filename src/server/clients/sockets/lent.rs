@@ -11,24 +11,18 @@ use super::{ClientSockets, get};
 use crate::executor::engine::Sent;
 use crate::executor::machines::ShardMachine;
 
-/// Beyond so many bytes in a turn, lent replies wait for the next one.
-pub const TURN_BYTES: usize = 1 << 20;
-
 impl ClientSockets {
     pub(super) fn send_lent(
         &mut self,
         id: ConnId,
-        has_time: bool,
         machine: &mut impl ShardMachine,
         now: Now,
         out: &mut Effects,
     ) -> Sent {
-        // A connection may be dirty twice.
-        let conn = get(&mut self.conns, id).filter(|conn| !conn.full && machine.is_lending(id));
-        let Some(conn) = conn else { return Sent::Bytes(0) };
-        conn.held = false;
-        if !has_time {
-            conn.postpone(id, &mut self.unsent);
+        let Some(conn) = get(&mut self.conns, id) else { return Sent::Bytes(0) };
+        conn.in_flight = false;
+        // The shard may have closed the connection since the send was prepared.
+        if !machine.is_lending(id) {
             return Sent::Bytes(0);
         }
         let Some((count, is_full)) = send_all(&conn.stream, &mut machine.lent(id, conn.sent)) else {

@@ -1,0 +1,186 @@
+//! The lists in a shard's part of a survey: connections, watches and ephemerals. There may be millions of each.
+//!
+//! The shard only copies them, one [`ListSlice`] at a time. A [`Lists`] borrows nothing from the shard, so another
+//! thread can collect and sort. A watch or connection that is there all the time is listed once; one that comes or
+//! goes meanwhile may be missing. The ephemerals are those of one moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use ringkeeper_state::mail::{ConnReport, ShardReport, SurveyKind};
+use ringkeeper_state::tree::Listing;
+use ringkeeper_wire::base::{ConnId, SessionId, ShardId};
+
+use super::Shard;
+use super::budget::{self, Cost, ENTRY};
+use super::conn::Phase;
+
+/// The memory of a listed path beside its bytes.
+const PATH_BYTES: usize = 56;
+/// So many copies of a list exist before it is sent: the report, and the text or JSON in the making.
+const COPIES: usize = 3;
+/// The costs of copying a connection and a watch.
+const CONNECTION: Cost = 10 * ENTRY;
+const WATCH: Cost = 3 * ENTRY;
+
+type Paths = BTreeSet<Box<str>>;
+
+/// Where the next slice begins.
+#[derive(Clone, Copy, Debug)]
+pub struct ListCursor {
+    kind: SurveyKind,
+    /// A slot of the connections, or an edge of the watch table.
+    at: u32,
+}
+
+#[derive(Debug, Default)]
+pub struct ListSlice {
+    connections: Vec<ConnReport>,
+    /// Each with its place in `paths`.
+    watches: Vec<(ConnId, SessionId, Range<usize>)>,
+    paths: String,
+    /// What is left of the shard's memory for clients.
+    free_bytes: usize,
+    next: Option<ListCursor>,
+}
+
+/// A shard's part of a survey, while its lists are collected.
+#[derive(Debug)]
+pub struct Lists {
+    kind: SurveyKind,
+    report: ShardReport,
+    next: Option<ListCursor>,
+    /// The owners with their numbers of ephemerals, and all paths in that order.
+    ephemerals: Option<(Vec<(SessionId, usize)>, Listing)>,
+    watched: Watched,
+}
+
+#[derive(Debug, Default)]
+struct Watched {
+    /// The paths are filled for `Watches`.
+    by_conn: BTreeMap<ConnId, (SessionId, Paths)>,
+    /// Filled for `WatchSummary`.
+    paths: Paths,
+    bytes: usize,
+}
+
+/// Whether a survey of this kind grows with the clients or their data.
+pub(super) fn has_lists(kind: SurveyKind) -> bool {
+    use SurveyKind::{AllConnections, Connections, Dump, WatchSummary, Watches};
+    matches!(kind, Connections { .. } | AllConnections | Dump | WatchSummary | Watches)
+}
+
+impl Lists {
+    pub fn begin(shard: &mut Shard, kind: SurveyKind) -> Lists {
+        let has_ephemerals = kind == SurveyKind::Dump && shard.settings.shard == ShardId(0);
+        Lists {
+            kind,
+            report: shard.report_without_lists(kind),
+            next: has_lists(kind).then_some(ListCursor { kind, at: 0 }),
+            ephemerals: has_ephemerals.then(|| shard.tree().list_all_ephemerals()),
+            watched: Watched::default(),
+        }
+    }
+
+    /// `None` when all slices are added.
+    pub fn cursor(&self) -> Option<ListCursor> {
+        self.next
+    }
+
+    /// A list of watches that outgrows the free memory for clients stays empty: see
+    /// [`Report::is_too_long`](ringkeeper_state::mail::Report::is_too_long).
+    pub fn add(&mut self, slice: ListSlice) {
+        self.next = slice.next;
+        self.report.connections.extend(slice.connections);
+        self.report.watch_pairs += slice.watches.len() as u64;
+        let watched = &mut self.watched;
+        for (conn, session, place) in slice.watches {
+            let (_, own) = watched.by_conn.entry(conn).or_insert_with(|| (session, Paths::new()));
+            let (paths, copies) =
+                if self.kind == SurveyKind::Watches { (own, COPIES) } else { (&mut watched.paths, 1) };
+            let path = &slice.paths[place];
+            if paths.insert(path.into()) {
+                watched.bytes += copies * (PATH_BYTES + path.len());
+            }
+        }
+        if watched.bytes > slice.free_bytes {
+            *watched = Watched::default();
+            self.next = None;
+        }
+    }
+
+    /// How many connections, watches and ephemerals have been found.
+    pub fn line_count(&self) -> u64 {
+        let ephemerals: usize = self.ephemerals.iter().flat_map(|(owners, _)| owners).map(|(_, count)| count).sum();
+        self.report.watch_pairs + (self.report.connections.len() + ephemerals) as u64
+    }
+
+    pub fn finish(self) -> ShardReport {
+        let Lists { kind, mut report, ephemerals, watched, .. } = self;
+        report.watching_connections = watched.by_conn.len() as u64;
+        report.watched_paths = Vec::from_iter(watched.paths);
+        if kind == SurveyKind::Watches {
+            report.watches =
+                watched.by_conn.into_values().map(|(owner, paths)| (owner, Vec::from_iter(paths))).collect();
+        }
+        if let Some((owners, mut listing)) = ephemerals {
+            for (owner, count) in owners {
+                let mut paths = Vec::with_capacity(count);
+                for _ in 0..count {
+                    listing.next(1, |path| paths.push(path.into()));
+                }
+                paths.sort_unstable();
+                report.tree.get_or_insert_default().ephemerals.push((owner, paths));
+            }
+        }
+        report
+    }
+}
+
+impl ListCursor {
+    /// Copies as much as the turn's budget allows.
+    pub fn copy_slice(self, shard: &mut Shard) -> ListSlice {
+        let free_bytes = shard.clients.allowance.memory_bytes.saturating_sub(shard.clients.memory());
+        let mut slice = ListSlice { free_bytes, next: Some(self), ..ListSlice::default() };
+        let mut room = shard.slice_nanos();
+        while let Some(cursor) = slice.next
+            && room > 0
+        {
+            let cost = match self.kind {
+                SurveyKind::Watches | SurveyKind::WatchSummary => slice.copy_watch(shard, cursor),
+                _ => slice.copy_connection(shard, cursor),
+            };
+            shard.charge(cost);
+            room = room.saturating_sub(cost);
+        }
+        slice
+    }
+}
+
+impl ListSlice {
+    fn copy_watch(&mut self, Shard { clients, .. }: &Shard, ListCursor { kind, at }: ListCursor) -> Cost {
+        let start = self.paths.len();
+        let next = clients.watches.scan_data(at, 1, |watcher, path| {
+            if let Some(c) = clients.conns.at(watcher).filter(|c| c.phase == Phase::Live) {
+                self.paths.push_str(path);
+                self.watches.push((c.id, c.session, start..self.paths.len()));
+            }
+        });
+        self.next = next.map(|at| ListCursor { kind, at });
+        WATCH + budget::bytes(self.paths.len() - start)
+    }
+
+    fn copy_connection(
+        &mut self,
+        Shard { clients, settings, .. }: &Shard,
+        ListCursor { kind, at }: ListCursor,
+    ) -> Cost {
+        let listed = clients.conns.at(at).filter(|c| match kind {
+            SurveyKind::Connections { secure } => c.tls.on_secure_port == secure,
+            _ => true,
+        });
+        self.connections.extend(listed.map(|c| clients.conn_report(settings, c)));
+        self.next = (at as usize + 1 < clients.conns.end()).then_some(ListCursor { kind, at: at + 1 });
+        CONNECTION
+    }
+}
