@@ -34,7 +34,7 @@ pub const ENTRY: Cost = 100;
 pub const SORTING: Cost = 2 * ENTRY;
 
 /// The cost of setting a watch again, or of removing it: a few cache misses.
-pub const WATCH: Cost = 1_000;
+pub const WATCH: Cost = 500;
 
 /// The cost of copying a watch event for one watcher.
 pub const EVENT: Cost = 100;
@@ -98,17 +98,6 @@ impl TurnBudget {
     #[inline]
     pub fn slice(&self) -> Cost {
         self.turn_max.saturating_sub(self.spent).max(self.spent / 4).max(1)
-    }
-
-    /// Charges for as many of `wanted` steps as fit into the visit, but for one at least. Returns their number.
-    pub fn take_steps_of_visit(&mut self, wanted: usize, step: Cost) -> usize {
-        self.take_steps(self.visit_end.saturating_sub(self.spent), wanted, step)
-    }
-
-    fn take_steps(&mut self, room: Cost, wanted: usize, step: Cost) -> usize {
-        let count = room.div_ceil(step).max(1).min(wanted as Cost);
-        self.charge(count * step);
-        count as usize
     }
 
     pub fn has_room_for(&self, cost: Cost) -> bool {
@@ -198,7 +187,9 @@ impl Shard {
             self.changes().send_deferred_events(now, out);
         }
         let Clients { budget, watches, .. } = &mut self.clients;
-        watches.sweep(budget.take_steps(budget.slice(), watches.forgotten_count(), WATCH));
+        let count = budget.slice().div_ceil(WATCH).min(watches.forgotten_count() as Cost);
+        budget.charge(count * WATCH);
+        watches.sweep(count as usize);
         self.reads().enforce_memory_limit(now, out);
         !self.clients.deferred_events.is_empty()
     }

@@ -6,11 +6,11 @@ use std::ops::Range;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::tree::{AclId, acl};
 use ringkeeper_state::watch::{Mode, WatchTable, Watcher, WatcherKind};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, path};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Perms, Zxid, limits, path};
 use ringkeeper_wire::codec::reply::{self, EventKind};
 use ringkeeper_wire::codec::request::{SetWatches, WatchList};
 
-use super::budget::WATCH;
+use super::budget::{Cost, WATCH};
 use super::handlers::ReadHandler;
 use super::serve::RequestMeta;
 use super::{Effects, mark_dirty};
@@ -69,7 +69,9 @@ impl ReadHandler<'_> {
             self.clients.close_for_fault(conn, reason, now, out);
             return None;
         }
-        let count = self.clients.budget.take_steps_of_visit(rest.watches.len(), WATCH);
+        // Whatever the budget: between two slices, a new event can overtake one that the client has missed.
+        let count = rest.watches.len().min(limits::WATCHES_AT_ONCE);
+        self.clients.budget.charge(count as Cost * WATCH);
         for (list, at) in rest.watches.drain(..count) {
             self.watch_since(conn, list, &rest.paths[at.start as usize..at.end as usize], rest.since);
         }

@@ -455,11 +455,10 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         }
         if !self.replica_backlog.is_empty() {
             busy = true;
-            let slice = self.shard.as_ref().map_or(limits::TURN_NANOS, |shard| shard.machine.slice_nanos());
-            feed_replica(&mut replica.machine, &mut self.replica_backlog, Duration::from_nanos(slice), now, out);
+            feed_replica(&mut replica.machine, &mut self.replica_backlog, now, out);
             replica.machine.on_ordered(clock::mono());
             if !self.replica_backlog.is_empty() {
-                self.shard.iter_mut().for_each(|shard| shard.machine.charge(slice));
+                self.shard.iter_mut().for_each(|shard| shard.machine.charge(limits::TURN_NANOS));
             }
         }
         replica.disk.take_news(&mut self.news);
@@ -702,11 +701,10 @@ fn quiet_work(mail: &ToShard, shard: ShardId) -> Option<usize> {
     is_quiet.then(|| entries.iter().map(|entry| entry.changes.len().max(1)).sum())
 }
 
-/// Gives the replica the mail of shards, until `slice` has passed.
+/// Gives the replica the mail of shards, for a whole budget at most. With less, batches shrink and writes cost more.
 fn feed_replica(
     machine: &mut impl ReplicaMachine,
     replica_backlog: &mut VecDeque<ToReplica>,
-    slice: Duration,
     now: Now,
     out: &mut replica::Effects,
 ) {
@@ -721,7 +719,7 @@ fn feed_replica(
         let Some(mail) = replica_backlog.pop_front() else { return replica_backlog.clear() };
         let reads_clock = !mail.is_small_write() || count % UNTIMED_WRITES == 0;
         machine.on_mail(mail, now, out);
-        if reads_clock && since.is_some_and(|since| since.elapsed() >= slice) {
+        if reads_clock && since.is_some_and(|since| since.elapsed() >= Duration::from_nanos(limits::TURN_NANOS)) {
             return;
         }
     }

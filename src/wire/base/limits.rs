@@ -208,7 +208,7 @@ pub const ACL_ENTRIES_MAX: usize = 1000;
 /// many.
 pub const MULTI_OPS_MAX: usize = 20_000;
 
-/// Without effect: work on watches draws on [`TURN_NANOS`].
+/// Watches that are set again for a reconnecting client in one piece; others are served between the pieces.
 pub const WATCHES_AT_ONCE: usize = 2048;
 
 /// Znodes that one piece of background work of the replication core (a snapshot, the reaper, the end of silent
