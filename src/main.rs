@@ -142,7 +142,7 @@ fn serve(request: Request) -> ExitCode {
     };
     log::follow(&config);
     if config.server.has_huge_pages
-        && let Err(why) = cli::huge_pages::turn_on()
+        && let Err(why) = cli::huge_pages::turn_on(config.config_file.as_deref())
     {
         tracing::warn!(code = "RK1306", "ringkeeper.hugePages has no effect: {why}");
     }

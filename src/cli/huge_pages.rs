@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 pub const KERNEL_SWITCH: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
@@ -19,12 +20,20 @@ pub fn are_offered(switch: &str) -> bool {
 }
 
 /// Returns only in the restarted process, or with the reason why there are no huge pages.
-pub fn turn_on() -> Result<(), String> {
+pub fn turn_on(zoo_cfg: Option<&Path>) -> Result<(), String> {
+    if zoo_cfg.is_some_and(|file| !file.is_file()) {
+        return Err("zoo.cfg must be a regular file, because it is read twice".into());
+    }
     if !are_offered(&std::fs::read_to_string(KERNEL_SWITCH).unwrap_or_default()) {
         return Err(format!("the kernel has them turned off in {KERNEL_SWITCH}"));
     }
+    let mut words = std::env::args_os();
+    let program = words.next().unwrap_or_default();
     let pid = std::process::id().to_string();
     if std::env::var(RESTARTED).is_ok_and(|restarted| restarted == pid) {
+        // The process keeps the name of the link through which it was started.
+        let _ =
+            std::fs::write("/proc/self/comm", Path::new(&program).file_name().unwrap_or_default().as_encoded_bytes());
         let mappings = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
         let mut heap = mappings.lines().skip_while(|line| !line.ends_with("[heap]"));
         return match heap.find_map(|line| line.strip_prefix("THPeligible:")).map(str::trim) {
@@ -39,8 +48,7 @@ pub fn turn_on() -> Result<(), String> {
         tunables.push(own);
     }
     let cannot_restart = |error| format!("the server cannot start itself again: {error}");
-    let mut words = std::env::args_os();
     let mut command = Command::new(std::env::current_exe().map_err(cannot_restart)?);
-    command.arg0(words.next().unwrap_or_default()).args(words).env("GLIBC_TUNABLES", tunables).env(RESTARTED, pid);
+    command.arg0(program).args(words).env("GLIBC_TUNABLES", tunables).env(RESTARTED, pid);
     Err(cannot_restart(command.exec()))
 }

@@ -79,6 +79,6 @@ pub fn huge_pages(host: &Host, config: &Config) -> Option<Advice> {
     let is_on = config.server.has_huge_pages;
     (is_on || are_offered(&host.root.text(KERNEL_SWITCH))).then(|| Advice {
         what: format!("ringkeeper.hugePages={is_on}"),
-        why: "From about a million znodes on, true saves CPU time. It takes more memory, and may lengthen the tail.",
+        why: "From about a million znodes on, true shortens the start and saves CPU time. It takes more memory.",
     })
 }

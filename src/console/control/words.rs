@@ -15,41 +15,60 @@ const SHORT_LIST_LINES: u64 = 4096;
 
 /// The executors' handle to this work. Orders are dropped until the control thread has started.
 #[derive(Clone, Default)]
-pub struct ListWords(Arc<OnceLock<Worker>>);
+pub struct ListWords(Arc<OnceLock<Arc<Worker>>>);
 
 struct Worker {
     runtime: Handle,
     machines: Machines,
+    /// The orders whose survey has not begun. Those of one kind share it.
+    waiting: Mutex<Vec<ListOrder>>,
     /// Held while watches are listed. A list may take all free memory for clients, so there is one at a time.
-    watches: Arc<Mutex<()>>,
+    watches: Mutex<()>,
 }
 
 impl ListWords {
     pub(super) fn connect(&self, runtime: Handle, machines: Machines) {
-        self.0.get_or_init(|| Worker { runtime, machines, watches: Arc::default() });
+        self.0.get_or_init(|| {
+            Arc::new(Worker { runtime, machines, waiting: Mutex::default(), watches: Mutex::default() })
+        });
     }
 
     /// A shard has one order of each kind under way.
     pub fn submit(&self, order: ListOrder) {
         if let Some(worker) = self.0.get() {
-            worker.runtime.spawn(answer(order, worker.machines.clone(), worker.watches.clone()));
+            worker.runtime.spawn(worker.clone().answer(order));
         }
     }
 }
 
-async fn answer(mut order: ListOrder, machines: Machines, watches: Arc<Mutex<()>>) {
-    let _alone = match order.kind {
-        SurveyKind::Watches | SurveyKind::WatchSummary => Some(watches.lock().await),
-        _ => None,
-    };
-    if let Ok((report, _)) = machines.gather(order.kind).await {
-        order = aside_if_long(ListOrder::line_count(&report), move || {
-            order.render(&report, |text| Bytes::from_owner(Text { text, runtime: Handle::current() }));
-            order
-        })
-        .await;
+impl Worker {
+    async fn answer(self: Arc<Worker>, order: ListOrder) {
+        let kind = order.kind;
+        self.waiting.lock().await.push(order);
+        let _alone = match kind {
+            SurveyKind::Watches | SurveyKind::WatchSummary => Some(self.watches.lock().await),
+            _ => None,
+        };
+        let mut orders = Vec::from_iter(self.waiting.lock().await.extract_if(.., |order| order.kind == kind));
+        if orders.is_empty() {
+            return;
+        }
+        match self.machines.gather(kind).await {
+            Ok((report, _)) => {
+                orders = aside_if_long(ListOrder::line_count(&report), move || {
+                    let share = |text| Bytes::from_owner(Text { text, runtime: Handle::current() });
+                    orders.iter_mut().for_each(|order| order.render(&report, share));
+                    orders
+                })
+                .await;
+            }
+            Err(why) => orders.iter_mut().for_each(|order| order.fail(&why.to_string())),
+        }
+        for order in orders {
+            self.machines
+                .tell_shard(usize::from(order.shard.0), Box::new(|shard, now, out| order.answer(shard, now, out)));
+        }
     }
-    machines.tell_shard(usize::from(order.shard.0), Box::new(|shard, now, out| order.answer(shard, now, out)));
 }
 
 /// A short list waits for no other thread, because health checks ask for one.

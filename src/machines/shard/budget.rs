@@ -57,6 +57,8 @@ pub struct TurnBudget {
     /// The visit is over when `spent` gets here.
     visit_end: Cost,
     turn_cost_max: Cost,
+    /// The cost of delivering the watch events that have arisen in this turn.
+    new_events: Cost,
     /// Connections with requests that no visit had budget for, oldest first.
     deferred: VecDeque<ConnId>,
 }
@@ -71,6 +73,7 @@ impl TurnBudget {
             turn_end: turn_max,
             visit_end: visit_max,
             turn_cost_max: 0,
+            new_events: 0,
             deferred: VecDeque::new(),
         }
     }
@@ -100,8 +103,16 @@ impl TurnBudget {
         self.turn_max.saturating_sub(self.spent).max(self.spent / 4).max(1)
     }
 
-    pub fn has_room_for(&self, cost: Cost) -> bool {
-        self.spent + cost < self.turn_end
+    /// Counts an event, with the cost of all its copies. Returns whether they should be deferred. For a few watchers
+    /// that would save nothing.
+    pub fn count_event(&mut self, cost: Cost) -> bool {
+        self.new_events += cost;
+        self.spent + cost >= self.turn_end && cost > self.turn_max / 1000
+    }
+
+    /// A backlog of events or output gets this much beyond its slice, so that it cannot grow from turn to turn.
+    pub fn new_events(&self) -> Cost {
+        self.new_events
     }
 
     #[inline]
@@ -130,6 +141,7 @@ impl TurnBudget {
         self.turn_cost_max = self.turn_cost_max.max(self.spent);
         self.spent = 0;
         self.turn_end = self.turn_max;
+        self.new_events = 0;
     }
 
     /// The estimated cost of the most expensive turn so far.
@@ -159,6 +171,12 @@ impl Shard {
     #[inline]
     pub fn slice_nanos(&self) -> Cost {
         self.clients.budget.slice()
+    }
+
+    /// As [`TurnBudget::new_events`].
+    #[doc(hidden)]
+    pub fn new_event_nanos(&self) -> Cost {
+        self.clients.budget.new_events()
     }
 
     #[doc(hidden)]

@@ -77,7 +77,7 @@ impl ChangeHandler<'_> {
             .filter(|node| node.acl_id() != AclId::OPEN)
             .map(|node| (node.acl_id(), self.committed.tree.acl_list(node.acl_id()).clone()));
         let cost = EVENT.max(budget::bytes(self.events.event_scratch.len()));
-        let defers = !self.clients.budget.has_room_for(hit.len() as Cost * cost);
+        let defers = self.clients.budget.count_event(hit.len() as Cost * cost);
         let (mut place, mut count) = (None, 0);
         for &watcher in hit {
             if let Some((id, list)) = &list {
@@ -146,6 +146,9 @@ impl ChangeHandler<'_> {
             self.liveness.withhold_expired(self.clients, now.mono);
         }
         let mut room = self.clients.budget.slice();
+        if std::mem::replace(&mut self.clients.deferred_events.is_behind, true) {
+            room += self.clients.budget.new_events();
+        }
         while let Some(watcher) = self.clients.deferred_events.oldest()
             && room > 0
         {

@@ -23,6 +23,8 @@ pub(super) struct DeferredEvents {
     range_count: usize,
     /// What all events will take in their connections' outputs.
     output_bytes: usize,
+    /// An earlier slice has left events.
+    pub is_behind: bool,
 }
 
 /// One watcher's events in the log. Adjacent events share a range.

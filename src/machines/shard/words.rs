@@ -66,7 +66,13 @@ impl ListOrder {
         report.shards.iter().map(|shard| shard.watch_pairs + (shard.connections.len() + ephemerals(shard)) as u64).sum()
     }
 
-    /// Sends the texts. If none was rendered, the callers are closed without one.
+    /// In place of [`ListOrder::render`], if there is no report.
+    pub fn fail(&mut self, why: &str) {
+        let text = |word: Word| format!("{} is not executed because {why}.\n", word.name()).into();
+        self.texts = self.callers.iter().map(|(word, _)| text(*word)).collect();
+    }
+
+    /// Sends the texts.
     pub fn answer(self, shard: &mut Shard, now: Now, out: &mut Effects) {
         shard.words().answer(self, now, out);
     }
@@ -177,9 +183,7 @@ impl WordHandler<'_> {
     fn answer(&mut self, order: ListOrder, now: Now, out: &mut Effects) {
         let cooldown_ms = (order.line_count / LINES_PER_COOLDOWN_MS).min(COOLDOWN_MS_MAX);
         self.clients.word_requests.cool_down(order.kind, cooldown_ms, now);
-        let mut texts = order.texts.into_iter();
-        for (_, mut callers) in order.callers {
-            let text = texts.next().unwrap_or_default();
+        for ((_, mut callers), text) in order.callers.into_iter().zip(order.texts) {
             callers.retain(|conn| self.word_of(*conn).is_some());
             if !callers.is_empty() {
                 self.reply_to_words(&callers, text, now, out);

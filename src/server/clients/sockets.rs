@@ -35,6 +35,7 @@ use ringkeeper_machines::shard::{Close, Effects, SecureNews};
 use ringkeeper_sys::socket::unsent_bytes;
 use ringkeeper_wire::base::{ConnId, Instant, Now, limits};
 use rustix::net::{RecvFlags, recv};
+use sending::Unsent;
 use socket2::SockRef;
 use tls::{StreamState, TlsState};
 
@@ -54,8 +55,7 @@ pub struct ClientSockets {
     opened: usize,
     /// Paused connections that their clients have closed. Each tick looks at them again.
     ended_unread: Vec<ConnId>,
-    /// Connections with output for which no turn had time yet, oldest first.
-    unsent: VecDeque<ConnId>,
+    unsent: Unsent,
     held: Held,
     /// Connections whose sockets may hold many unsent bytes.
     backlogs: VecDeque<ConnId>,
@@ -141,13 +141,6 @@ impl Conn {
         StreamState::Open
     }
 
-    /// Leaves the output to a later turn.
-    fn postpone(&mut self, id: ConnId, unsent: &mut VecDeque<ConnId>) {
-        if !std::mem::replace(&mut self.unsent, true) {
-            unsent.push_back(id);
-        }
-    }
-
     /// Removes the sent bytes from `output`, if they are all of it or enough to be worth moving the rest.
     #[inline]
     fn drop_sent(&mut self, output: &mut Vec<u8>) {
@@ -200,7 +193,7 @@ impl ClientSockets {
             ending: VecDeque::new(),
             opened: 0,
             ended_unread: Vec::new(),
-            unsent: VecDeque::new(),
+            unsent: Unsent::default(),
             held: Held::new()?,
             backlogs: VecDeque::new(),
             closing: VecDeque::new(),

@@ -54,6 +54,10 @@ pub trait ShardMachine: Send + 'static {
         limits::TURN_NANOS
     }
     #[doc(hidden)]
+    fn new_event_nanos(&self) -> u64 {
+        0
+    }
+    #[doc(hidden)]
     fn charge(&mut self, _nanos: u64) {}
     #[doc(hidden)]
     fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {
@@ -170,6 +174,9 @@ impl ShardMachine for shard::Shard {
     #[inline]
     fn slice_nanos(&self) -> u64 {
         self.slice_nanos()
+    }
+    fn new_event_nanos(&self) -> u64 {
+        self.new_event_nanos()
     }
     #[inline]
     fn charge(&mut self, nanos: u64) {

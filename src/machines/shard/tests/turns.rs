@@ -1,8 +1,8 @@
 //! The work of the longest turn, for each kind and at two sizes. The tests count what was done, not what was charged.
 //! `sockets/tests.rs` of the server, and `turns.rs` of the replica, have the other kinds.
 
-use ringkeeper_state::mail::SurveyKind;
-use ringkeeper_wire::base::ConnId;
+use ringkeeper_state::mail::{SurveyKind, ToShard};
+use ringkeeper_wire::base::{ConnId, SessionId};
 use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::*;
@@ -55,6 +55,23 @@ fn watch_events() {
         let watchers = fan_out(rig, count);
         output_bytes(rig, &watchers)
     });
+}
+
+#[test]
+fn events_keep_pace_with_a_commit_in_every_turn() {
+    const BURST: usize = 300;
+    let mut rig = Rig::new();
+    let watchers = fan_out(&mut rig, BURST);
+    let mut waiting = BURST * BURST;
+    for turn in 0..10 {
+        let entries = (0..BURST).map(|it| rig.entry(SessionId(1), &create(&format!("/p/{turn}-{it}"), b""), None));
+        let batch = ToShard::Batch(entries.collect());
+        rig.shard.on_mail(batch, rig.now, &mut rig.out);
+        rig.shard.on_turn_end(rig.now, &mut rig.out);
+        waiting += BURST * BURST;
+        waiting -= watchers.iter().map(|conn| frames(&rig.output(*conn)).len()).sum::<usize>();
+        assert!(waiting <= 2 * BURST * BURST, "{waiting} events wait after turn {turn}");
+    }
 }
 
 #[test]

@@ -149,12 +149,14 @@ fn an_order_without_a_report_closes_its_callers_and_may_be_repeated() {
     rig.shard.delegate_lists();
     let [first, second] = [rig.accept(), rig.accept()];
     rig.send(first, b"cons");
-    let order = rig.shard.take_list_order().unwrap();
+    let mut order = rig.shard.take_list_order().unwrap();
+    order.fail("of this");
     rig.send(second, b"stat");
     rig.tick();
     assert!(rig.shard.take_list_order().is_none(), "one of a kind at a time");
     order.answer(&mut rig.shard, rig.now, &mut rig.out);
     rig.tick();
+    assert_eq!(rig.output(first), b"cons is not executed because of this.\n");
     assert!(rig.is_closed(first) && !rig.is_closed(second) && rig.shard.take_list_order().is_some());
 }
 

@@ -1,6 +1,8 @@
 //! What a turn sends. Short replies always leave at once. Long replies, and events without a reply, draw on the turn's
-//! budget, and wait in one queue when it is used up.
+//! budget, and wait in a queue when it is used up. Bulk output has its own queue, so that a lock's event does not wait
+//! behind megabytes.
 
+use std::collections::VecDeque;
 use std::os::fd::AsRawFd;
 
 use ringkeeper_machines::shard::{Effects, SecureNews};
@@ -14,6 +16,29 @@ use crate::executor::machines::ShardMachine;
 /// What the turn's budget is charged for a send, beside its bytes.
 const SEND_NANOS: u64 = 8_000;
 
+/// More output is bulk.
+const BULK_BYTES: usize = 64 << 10;
+
+/// The connections with output for which no turn had time yet. The second queue is for bulk.
+#[derive(Default)]
+pub struct Unsent([Queue; 2]);
+
+#[derive(Default)]
+struct Queue {
+    conns: VecDeque<ConnId>,
+    /// An earlier turn has left some.
+    is_behind: bool,
+}
+
+impl Unsent {
+    pub fn is_empty(&self) -> bool {
+        self.0.iter().all(|queue| queue.conns.is_empty())
+    }
+}
+
+/// What the output of each queue's kind may still cost.
+type Room = [u64; 2];
+
 fn send_nanos(bytes: usize, is_secure: bool) -> u64 {
     SEND_NANOS + if is_secure { bytes } else { bytes / 2 } as u64
 }
@@ -23,14 +48,14 @@ fn has_effects(out: &Effects) -> bool {
 }
 
 impl ClientSockets {
-    /// Carries out all effects in `out` except the mail. No output that can wait overtakes the queue.
+    /// Carries out all effects in `out` except the mail. No output that can wait overtakes its queue.
     pub fn flush(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
         self.release_held(&mut out.dirty, now.mono);
-        let room = if self.unsent.is_empty() { machine.slice_nanos() } else { 0 };
+        let room = self.unsent.0.each_ref().map(|queue| if queue.conns.is_empty() { machine.slice_nanos() } else { 0 });
         self.carry_out(room, machine, engine, now, out);
     }
 
-    /// As [`ClientSockets::flush`], and sends one slice of the queue.
+    /// As [`ClientSockets::flush`], and sends one slice of each queue.
     #[inline]
     pub fn flush_postponed(
         &mut self,
@@ -40,28 +65,37 @@ impl ClientSockets {
         out: &mut Effects,
     ) {
         if has_effects(out) {
-            self.carry_out(0, machine, engine, now, out);
+            self.carry_out(Room::default(), machine, engine, now, out);
         }
-        if self.unsent.is_empty() {
-            return;
+        if !self.unsent.is_empty() {
+            self.send_queued(machine, engine, now, out);
         }
-        let mut room = machine.slice_nanos();
-        while room > 0
-            && let Some(id) = self.unsent.pop_front()
-        {
-            if let Some(conn) = get(&mut self.conns, id) {
-                conn.unsent = false;
-                self.prepare_send(id, &mut room, machine);
-            }
-        }
-        self.send(engine, machine, now, out);
-        self.carry_out(room, machine, engine, now, out);
     }
 
-    /// `room`: what the output that can wait may cost.
+    fn send_queued(&mut self, machine: &mut impl ShardMachine, engine: &mut Engine, now: Now, out: &mut Effects) {
+        for kind in 0..self.unsent.0.len() {
+            let mut room = Room::default();
+            room[kind] = machine.slice_nanos();
+            if self.unsent.0[kind].is_behind {
+                room[kind] += machine.new_event_nanos();
+            }
+            while room[kind] > 0
+                && let Some(id) = self.unsent.0[kind].conns.pop_front()
+            {
+                if let Some(conn) = get(&mut self.conns, id) {
+                    conn.unsent = false;
+                    self.prepare_send(id, &mut room, machine);
+                }
+            }
+            self.send(engine, machine, now, out);
+            self.carry_out(room, machine, engine, now, out);
+        }
+        self.unsent.0.iter_mut().for_each(|queue| queue.is_behind = !queue.conns.is_empty());
+    }
+
     fn carry_out(
         &mut self,
-        mut room: u64,
+        mut room: Room,
         machine: &mut impl ShardMachine,
         engine: &mut Engine,
         now: Now,
@@ -94,44 +128,46 @@ impl ClientSockets {
         }
     }
 
-    /// Prepares as much of a connection's output as is sent at a time, or puts the connection into the queue.
-    fn prepare_send(&mut self, id: ConnId, room: &mut u64, machine: &mut impl ShardMachine) {
+    /// Prepares as much of a connection's output as is sent at a time, or puts the connection into a queue.
+    fn prepare_send(&mut self, id: ConnId, room: &mut Room, machine: &mut impl ShardMachine) {
         let Some(conn) = get(&mut self.conns, id) else { return };
         conn.held = false;
         if conn.full || conn.in_flight {
             return;
         }
-        let is_lent = machine.is_lending(id);
+        let from = conn.sent;
+        let lent = machine.is_lending(id).then(|| machine.lent(id, from).iter().map(|piece| piece.len()).sum());
         let has_only_events = machine.has_only_events(id);
         let output = machine.output(id);
-        let from = conn.sent;
         let to = output.len().min(from + limits::SEND_CHUNK_BYTES);
-        let can_wait = is_lent || has_only_events || to > from + SMALL_BYTES;
-        if can_wait && *room == 0 {
-            return conn.postpone(id, &mut self.unsent);
+        let bytes = lent.unwrap_or(to - from);
+        let cost = send_nanos(bytes, conn.secure.is_some());
+        if has_only_events || bytes > SMALL_BYTES {
+            let kind = usize::from(bytes > BULK_BYTES);
+            if room[kind] == 0 {
+                if !std::mem::replace(&mut conn.unsent, true) {
+                    self.unsent.0[kind].conns.push_back(id);
+                }
+                return;
+            }
+            room[kind] = room[kind].saturating_sub(cost);
         }
         conn.in_flight = true;
-        let bytes = if is_lent {
+        if lent.is_some() {
             self.lending.push(id);
-            machine.lent(id, from).iter().map(|piece| piece.len()).sum()
         } else {
             let socket = conn.stream.as_raw_fd();
             self.outgoing.push(match &mut conn.secure {
                 None => Outgoing { conn: id, socket, bytes: std::mem::take(output), from, to, sent: Sent::Bytes(0) },
                 Some(secure) => secure.prepare_send(id, socket, &output[from..to]),
             });
-            to - from
-        };
+        }
         if bytes == limits::ANSWER_PIECE_BYTES && machine.reads_long_answer(id) {
             // The kernel would take megabytes for a caller who does not read, and charge them to this server's control
             // group.
             let _ = SockRef::from(&conn.stream).set_send_buffer_size(limits::ANSWER_PIECE_BYTES);
         }
-        let cost = send_nanos(bytes, conn.secure.is_some());
         machine.charge(cost);
-        if can_wait {
-            *room = room.saturating_sub(cost);
-        }
     }
 
     /// Sends the prepared output. The shard gets back all its unsent output before any of the sends is reported to it.

@@ -220,3 +220,15 @@ fn the_longest_turn_does_not_grow_with_the_clients_that_hang_up() {
     };
     assert_bounded(100, hang_up, |rig| rig.sockets.conns.iter().flatten().count());
 }
+
+#[test]
+fn an_event_does_not_wait_behind_bulk_output() {
+    let mut rig = Rig::with_sessions(100);
+    let watcher = rig.clients.split_off(99);
+    give_output(&mut rig, 100_000);
+    rig.end_turn();
+    let _readers = std::mem::replace(&mut rig.clients, watcher);
+    give_output(&mut rig, 40);
+    rig.end_turn();
+    assert!(with_output(&mut rig) == 0 && !rig.sockets.unsent.is_empty());
+}
