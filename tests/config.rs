@@ -908,7 +908,7 @@ fn the_table_of_limits_is_true() {
         ("entries in an ACL", limits::ACL_ENTRIES_MAX.to_string()),
         ("watches restored per turn after a reconnect", limits::WATCHES_AT_ONCE.to_string()),
         ("first frame", format!("{} bytes", limits::HANDSHAKE_BYTES_MAX)),
-        ("one client's requests per turn", format!("{} us", limits::VISIT_NANOS / 1000)),
+        ("one client's requests per turn", format!("{} us of work", limits::VISIT_NANOS / 1000)),
         ("work per turn that can wait", format!("{} ms", limits::TURN_NANOS / 1_000_000)),
         (
             "SASL token size",

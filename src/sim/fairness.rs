@@ -202,9 +202,10 @@ impl Rig {
 
     fn check_turn(&mut self) -> Result<(), String> {
         let report = self.shard_report();
-        // Each client gets a small allowance, and a turn may end with a request that costs more than is left.
+        // Each client gets a small allowance, and both new and deferred requests may end with one that costs more
+        // than is left.
         let little = self.clients.len() as u64 * self.turn_nanos / 2 / 5;
-        let bound = self.turn_nanos + little + COSTLIEST_NANOS;
+        let bound = self.turn_nanos + little + 2 * COSTLIEST_NANOS;
         if report.client_turn_nanos_max > bound {
             return Err(format!("a turn took {} ns, {bound} at most were due", report.client_turn_nanos_max));
         }

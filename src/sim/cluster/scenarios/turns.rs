@@ -23,7 +23,7 @@ fn a_read_comes_while_its_clients_event_is_deferred() {
 #[test]
 fn a_follower_lacks_several_chunks_of_transactions_while_writes_go_on() {
     // From memory alone, and behind a stretch of the journal.
-    for (count, otherwise) in [(200, 28), (700, 27)] {
+    for (count, otherwise) in [(200, 28), (700, 7)] {
         scenario(&Plan { first_slice: 2, ..calm() }, "a long DIFF precedes NEWLEADER", Invariant(otherwise), |s| {
             s.let_lead(2)?; // Its slices are short.
             let [leader, follower] = s.roles();
