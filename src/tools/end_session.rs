@@ -2,15 +2,14 @@
 
 use std::process::ExitCode;
 
-use ringkeeper_history::json::parse_hex;
 use ringkeeper_wire::base::SessionId;
 
 use crate::operate::admin_port::AdminPort;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct EndSessionArgs {
-    /// The session id (0x...), from `shell who`, the console, or a znode's ephemeralOwner.
-    #[arg(value_name = "ID", value_parser = parse_session)]
+    /// The session id (0x..., or decimal), from `shell who`, the console, or a znode's ephemeralOwner.
+    #[arg(value_name = "ID", value_parser = crate::parse_session, allow_negative_numbers = true)]
     session: SessionId,
 
     /// Print JSON.
@@ -19,10 +18,6 @@ pub struct EndSessionArgs {
 
     #[command(flatten)]
     server: AdminPort,
-}
-
-fn parse_session(text: &str) -> Result<SessionId, &'static str> {
-    parse_hex(text).map(SessionId).ok_or("a session is written as 0x and at most 16 hexadecimal digits")
 }
 
 pub fn run(args: &EndSessionArgs) -> ExitCode {

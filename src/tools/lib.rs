@@ -15,6 +15,17 @@ pub fn with_code(error: impl std::fmt::Display, code: &str) -> String {
     if code_of(&text).is_some() { text } else { format!("{text} [{code}]") }
 }
 
+/// For a server whose admin port does not answer, or is off.
+pub const OPEN_ADMIN_PORT: &str = "admin.enableServer=false turns the admin port off; to open it to this host only, set \
+    admin.enableServer=true, admin.serverAddress=127.0.0.1 and a free admin.serverPort, and restart the server";
+
+/// A session id as ZooKeeper prints it, or in decimal as Kafka does. That is negative from server id 128 on.
+fn parse_session(text: &str) -> Result<ringkeeper_wire::base::SessionId, &'static str> {
+    let decimal = || text.parse().or_else(|_| text.parse().map(u64::cast_signed)).ok();
+    let id = ringkeeper_history::json::parse_hex(text).or_else(decimal);
+    id.map(ringkeeper_wire::base::SessionId).ok_or("write a session like 0x100000a2b3c0001, or in decimal")
+}
+
 fn code_of(error: &str) -> Option<&str> {
     error.rsplit_once(" [")?.1.strip_suffix(']').filter(|code| code.len() == 6 && code.starts_with("RK"))
 }

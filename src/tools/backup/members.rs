@@ -145,7 +145,8 @@ impl Roll {
             Some(role) => format!("{member} is {role}"),
             None => format!("{member} is not in a quorum"),
         });
-        let reasons: Vec<String> = states.chain(self.faults.iter().cloned()).collect();
+        let advice = self.members.is_empty().then(|| crate::OPEN_ADMIN_PORT.to_owned());
+        let reasons: Vec<String> = states.chain(self.faults.iter().cloned()).chain(advice).collect();
         format!("found no {wanted}: {} [RK7013]", reasons.join("; "))
     }
 }

@@ -5,7 +5,6 @@ use std::process::ExitCode;
 use clap::Args;
 use ringkeeper_history::Query;
 use ringkeeper_history::answers::{Change, User};
-use ringkeeper_history::json::parse_hex;
 use ringkeeper_history::moment::Moment;
 use ringkeeper_wire::base::SessionId;
 
@@ -30,7 +29,7 @@ pub struct HistoryArgs {
     subtree: bool,
 
     /// Only the changes of this session; without a path, in the whole tree.
-    #[arg(long, value_name = "0x..", value_parser = session)]
+    #[arg(long, value_name = "ID", value_parser = crate::parse_session, allow_negative_numbers = true)]
     session: Option<SessionId>,
 
     /// Only changes after this time: 2026-03-01T03:00:00Z, '2h ago', or a zxid.
@@ -47,10 +46,6 @@ pub struct HistoryArgs {
 
     #[command(flatten)]
     place: Place,
-}
-
-pub(super) fn session(text: &str) -> Result<SessionId, &'static str> {
-    parse_hex(text).map(SessionId).ok_or("write a session like 0x100000a2b3c0001")
 }
 
 /// Prints the newest last. Ends with 1 if there is no change.

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(300);
 
 pub(super) fn no_admin_port(why: &str) -> Failure {
     let advice = "the history is at the admin port of a ringkeeper server: name one with --admin, or give --data-dir";
-    Kind::Connection.because(format!("{why}; {advice} [RK8020]"))
+    Kind::Connection.because(format!("{why}; {advice}. {} [RK8020]", crate::OPEN_ADMIN_PORT))
 }
 
 /// `take` gets the records of a streamed answer, but for the last.

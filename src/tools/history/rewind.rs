@@ -33,7 +33,7 @@ pub struct UndoArgs {
     to: Option<String>,
 
     /// Undo changes of this session only.
-    #[arg(long, value_name = "ID", value_parser = super::list::session, conflicts_with = "to")]
+    #[arg(long, value_name = "ID", value_parser = crate::parse_session, allow_negative_numbers = true, conflicts_with = "to")]
     session: Option<SessionId>,
 
     /// Undo all of the session's changes after this moment, instead of its last accident.

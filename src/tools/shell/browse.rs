@@ -262,7 +262,7 @@ pub struct Find {
     #[arg(short, long)]
     ephemeral: bool,
     /// Only znodes owned by this session
-    #[arg(long, value_name = "SESSION", value_parser = |text: &str| u64::from_str_radix(text.trim_start_matches("0x"), 16))]
+    #[arg(long, value_name = "SESSION", value_parser = owner, allow_negative_numbers = true)]
     owner: Option<u64>,
     /// Only znodes modified within this time, like 1h
     #[arg(long, value_parser = text::parse_duration, value_name = "TIME")]
@@ -279,6 +279,12 @@ pub struct Find {
     /// Maximum depth
     #[arg(short, long, value_name = "LEVELS")]
     depth: Option<usize>,
+}
+
+/// Here digits without `0x` are hexadecimal, unless they are too many for that.
+fn owner(text: &str) -> Result<u64, &'static str> {
+    u64::from_str_radix(text.trim_start_matches("0x"), 16)
+        .or_else(|_| Ok(crate::parse_session(text)?.0.cast_unsigned()))
 }
 
 fn glob(pattern: &str) -> Result<Regex, regex_lite::Error> {
