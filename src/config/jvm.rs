@@ -25,8 +25,18 @@ pub fn definitions(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.split_ascii_whitespace().filter_map(definition)
 }
 
-fn definition(word: &str) -> Option<(&str, &str)> {
+pub fn definition(word: &str) -> Option<(&str, &str)> {
     word.strip_prefix("-D").map(|rest| rest.split_once('=').unwrap_or((rest, "")))
+}
+
+/// What an operator loses with this flag. An agent's options are left out, because they may have secrets.
+pub fn lost_monitoring(word: &str) -> Option<String> {
+    let what = match word.split('=').next()? {
+        agent if agent.starts_with("-javaagent:") => agent,
+        "-Dcom.sun.management.jmxremote.port" => "the JMX port",
+        _ => return None,
+    };
+    Some(format!("{what} is lost, because there is no Java here; for metrics, see `ringkeeper help monitoring`"))
 }
 
 fn follow(folder: Option<&Path>, outside: &dyn Outside) -> Followed {
@@ -148,6 +158,9 @@ impl Flags {
                 }
                 Mark::Unknown(_) => {}
             }
+        }
+        if let Some(text) = lost_monitoring(&known) {
+            self.notices.push(ConfigNotice { level: NoticeLevel::Info, place: Some(place.clone()), text });
         }
         match definition(&known) {
             Some((name, value)) if unknown(word).is_none() => {

@@ -84,6 +84,10 @@ impl<'a> GaugeInputs<'a> {
         whole(self.replica.host.gauges.iter().find(|(other, _)| *other == name)?.1)
     }
 
+    fn setting(&self, key: &str) -> Option<f64> {
+        self.replica.host.configuration.iter().find(|(name, _)| name == key)?.1.parse().ok()
+    }
+
     fn synced(&self, counts: fn(&LearnerState) -> bool) -> Reading {
         whole(self.leading?.learners.iter().filter(|learner| learner.synced && counts(learner)).count())
     }
@@ -153,6 +157,8 @@ pub(super) static OWN_GAUGES: &[Gauge] = &[
     gauge("ringkeeper_quorum_at_risk", |it| whole(it.is_at_risk()?), "leader: 1 if the failure of one more voter can stop writes"),
     gauge("ringkeeper_zxid", |it| whole(it.replica.last_zxid.0), "the last committed zxid"),
     gauge("ringkeeper_epoch", |it| whole(it.replica.last_zxid.epoch()), "the epoch of the last committed zxid"),
+    gauge("ringkeeper_tick_seconds", |it| real(it.setting("tickTime")? / 1000.0), "the setting tickTime"),
+    gauge("ringkeeper_max_client_connections", |it| real(it.setting("maxClientCnxns")?), "the setting maxClientCnxns; 0 = unlimited"),
     gauge("ringkeeper_clock_seconds", |it| real(it.replica.now_wall.0 as f64 / 1000.0), "the server's wall clock, as Unix time"),
     gauge("ringkeeper_log_lines_dropped", |it| it.of_host("log_lines_dropped"), "log lines dropped since startup because stderr did not accept them"),
     gauge("ringkeeper_disk_low", |it| it.of_host("disk_low"), "1 if dataDir or dataLogDir is low on free space"),
