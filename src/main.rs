@@ -16,7 +16,7 @@ use ringkeeper_tools::shell::{with_interrupt_note, with_zkcli_hint};
 
 mod cli;
 
-use cli::args::CheckArgs;
+use cli::args::{CheckArgs, ImportArgs};
 use cli::{Cli, Command, check, log};
 
 #[global_allocator]
@@ -38,7 +38,9 @@ fn main() -> ExitCode {
         Command::Serve(args) => args.request().map_or_else(|error| refuse(&error), serve),
         Command::Container(args) => cli::container::run(&args, serve),
         Command::Health(args) => done(cli::health::run(&args)),
-        Command::Adopt(args) => done(cli::adopt::run(&args)),
+        Command::Adopt(args) => {
+            cli::adopt::run(&args).map_or_else(|it| end(&it.text, it.exit_code), |()| ExitCode::SUCCESS)
+        }
         Command::CheckConfig(args) => check_config(&args),
         Command::Tune(args) => match args.config() {
             Ok(config) => {
@@ -71,17 +73,7 @@ fn main() -> ExitCode {
         Command::Inspect(args) => done(operate::inspect(&args)),
         Command::Recover(args) => done(operate::recover(&args)),
         Command::Detach(args) => done(cli::container::detach(&args)),
-        Command::Import(args) => convert(&args.data_dir, |say| {
-            let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
-            ringkeeper_convert::import(
-                &args.apache_dir,
-                args.apache_log_dir.as_deref(),
-                &args.data_dir,
-                args.data_log_dir.as_deref(),
-                &ringkeeper_convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() },
-                say,
-            )
-        }),
+        Command::Import(args) => import(&args),
         Command::Purge(args) => done(operate::purge(&args)),
         Command::Handover(args) => done(operate::handover(&args)),
         Command::Export(args) => {
@@ -189,6 +181,25 @@ fn check_config(args: &CheckArgs) -> ExitCode {
         (_, Err(why)) => fail(&why),
         (Ok(request), Ok(topology)) => check::run(args, &request, &topology).into(),
     }
+}
+
+fn import(args: &ImportArgs) -> ExitCode {
+    let log_dir = args.apache_log_dir.as_deref();
+    if let Some(pid) = cli::adopt::user_of_data(&[&args.apache_dir, log_dir.unwrap_or(&args.apache_dir)]) {
+        eprintln!("Warning: a running server (process {pid}) has the source open. Its later writes will be missing.");
+    }
+    let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
+    let options = ringkeeper_convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() };
+    convert(&args.data_dir, |say| {
+        ringkeeper_convert::import(
+            &args.apache_dir,
+            log_dir,
+            &args.data_dir,
+            args.data_log_dir.as_deref(),
+            &options,
+            say,
+        )
+    })
 }
 
 fn bench(mut command: BenchCommand) -> ExitCode {

@@ -56,6 +56,7 @@ impl Findings {
         }
         found.keys(config);
         found.addresses(config);
+        found.facts.extend(without_admin_port(config));
         found.warnings.extend(config.out_of_reach().map(|warning| format!("{warning} [RK3008]")));
         found
     }
@@ -158,6 +159,11 @@ impl Findings {
             }
         }
     }
+}
+
+pub fn without_admin_port(config: &Config) -> Option<String> {
+    let cost = "`undo`, `history`, `backup` and the console cannot reach this server";
+    config.http.admin.is_none().then(|| format!("{cost}: {}", ringkeeper_tools::OPEN_ADMIN_PORT))
 }
 
 /// Only a warning: the other members may have other trust stores.

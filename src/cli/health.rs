@@ -84,14 +84,15 @@ fn no_quorum(config: &Config) -> Option<String> {
     Some(format!("server {id} has no leader: {}", reasons.join("; ").replace(char::is_control, "?")))
 }
 
-/// An HTTPS port is asked with its own stores. Its certificate need not name the loopback address.
+/// For asking a TLS port on this host. Its certificate need not name the loopback address.
+pub fn with_own_stores(settings: &Settings) -> Result<Option<ringkeeper_auth::tls::Client>, String> {
+    let dialling = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
+    let named_as_configured = |why: String| why.replace(PeerKind::Members.prefix(), settings.others.prefix());
+    Context::open(&dialling, &|path| std::fs::read(path)).map(Context::into_client).map_err(named_as_configured)
+}
+
 fn get(port: &HttpPort, target: &str) -> Result<Value, String> {
-    let open = |settings: &Settings| {
-        let dialling = Settings { others: PeerKind::Members, dialled_are_named: false, ..settings.clone() };
-        let named_as_configured = |why: String| why.replace(PeerKind::Members.prefix(), settings.others.prefix());
-        Context::open(&dialling, &|path| std::fs::read(path)).map_err(named_as_configured)
-    };
-    let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(open).transpose()?.and_then(Context::into_client);
+    let tls = port.tls.as_ref().filter(|_| !port.speaks_plain).map(with_own_stores).transpose()?.flatten();
     let server = from_here(port.address).to_string();
     let options = Options { tls, connect_timeout: TIMEOUT, ..Options::new(&server)? };
     ringkeeper_client::http::request(&options, &server, "GET", target).map_err(|error| error.to_string())

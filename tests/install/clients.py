@@ -24,9 +24,9 @@ def connected(hosts, timeout=40, **options):
 
 
 @contextlib.contextmanager
-def writing(hosts):
+def writing(hosts, **options):
     """A client writes all the time. At the end it must have its first session, and every write that was acknowledged."""
-    with connected(hosts) as client:
+    with connected(hosts, **options) as client:
         session, written, done = client.client_id[0], [], threading.Event()
         folder = client.create("/writes-", sequence=True)
 

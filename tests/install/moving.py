@@ -1,93 +1,115 @@
-"""The plans of `ringkeeper adopt` are carried out on real Apache servers. A folder stands for each host, and a script for its systemd."""
+"""The plans of `ringkeeper adopt` are carried out on real Apache servers, under a real systemd."""
 
-import os
-import shlex
-from dataclasses import replace
+import contextlib
+from functools import partial
 
 import manual
 from clients import connected, writing
-from common import expect, named, need_own_machine, run, scratch, servers, until
+from common import expect, named, until
+from hosts import LAYOUTS, PASSWORD, Host, debians_package, kafkas_with_flags_in_the_unit
 
-SYSTEMCTL = """#!/bin/bash
-cd "$(dirname "$0")"
-case $1 in
-enable) sh $3.unit >>$3.log 2>&1 & echo $! >$3.pid ;;
-disable) kill $(<$3.pid) && tail -s0.05 --pid $(<$3.pid) -f /dev/null && rm $3.pid ;;
-is-active) [ -e $3.pid ] ;;
-esac
-"""
+LOGIN = {"sasl_options": {"mechanism": "DIGEST-MD5", "username": "app", "password": PASSWORD}}
+UNIT_FILES = "find /etc/systemd/system | sort"
+BROKERS = "systemctl show -p MainPID -p ActiveState broker bound-broker"
 
 
-class Host:
-    def __init__(self, number, settings):
-        need_own_machine()
-        self.folder, self.port = (folder := scratch()), 2200 + number
-        self.shell = {"cwd": folder, "env": os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}}
-        files = {
-            "apache/zoo.cfg": f"dataDir={folder}/old\ndataLogDir={folder}/old-log\nadmin.enableServer=false\npreAllocSize=64\n{settings}",
-            "old/myid": f"{number}\n",
-            "systemctl": SYSTEMCTL,
-            "zookeeper.unit": "exec " + shlex.join(servers.command("apache39", folder / "apache/zoo.cfg", [])),
-            "ringkeeper.unit": f"exec setpriv --reuid=nobody --regid=nogroup --clear-groups ringkeeper serve {folder}/ours/zoo.cfg",
-        }
-        for name, text in files.items():
-            (folder / name).parent.mkdir(exist_ok=True)
-            (folder / name).write_text(text)
-        (folder / "systemctl").chmod(0o755)
-        self.run("systemctl enable --now zookeeper")
+def write(host, server, version):
+    """The root's version counts the writes."""
+    expect(host.server()[0] == server, f"{server} does not serve")
+    expect(not host.succeeds("ringkeeper shell create /anonymous"), f"{server} lets an anonymous client write")
+    with connected(host.address, **LOGIN) as client:
+        client.set("/", b"", version)
 
-    def run(self, command, **options):
-        return run("sh", "-ec", command, **self.shell, **options)
 
-    def follow(self, steps):
-        here = "apache --config-dir ours --data-dir new --owner nobody"
-        manual.follow([replace(step, text=step.text.replace("/etc/zookeeper/conf", here),
-                               shown=[line.replace("/etc/ringkeeper", f"{self.folder}/ours") for line in step.shown]) for step in steps], **self.shell)
+def refuses(host, script, reason):
+    said = host.run(script, fails=True)
+    expect(reason in said, f"`{script}` does not say {reason!r}: {said}")
 
-    def mode(self):
-        return until(f"the server at {self.port}", lambda: servers.four_letter_word(self.port, "srvr").partition(b"Mode: ")[2].split())[0]
+
+def start_brokers(host, unit):
+    for name, dependency in ("broker", "Requires"), ("bound-broker", "BindsTo"):
+        host.enable(name, "ExecStart=/bin/sleep infinity", f"{dependency}={unit}.service\nAfter={unit}.service" if unit else "")
+
+
+def there_and_back(layout):
+    with Host(4) as host:
+        unit = layout(host, "")
+        start_brokers(host, unit)
+        write(host, "Apache", 0)
+        files, brokers = host.run(UNIT_FILES), host.run(BROKERS)
+        said = host.run(f"ringkeeper adopt {host.zoo_cfg} >plan; cat plan; for it in prepare stop start; do sh plan $it; sh plan $it; done")
+        expect(PASSWORD not in said and "admin.serverAddress=127.0.0.1" in said and ("broker.service" in said) == bool(unit), said)
+        write(host, "ringkeeper", 1)
+        expect(host.run(BROKERS) == brokers, "the move has disturbed a broker")
+        host.reboot()
+        write(host, "ringkeeper", 2)
+        host.run(f"systemctl stop ringkeeper; timeout 60 {host.start_by_hand} || [ $? != 124 ]")
+        host.run(f"systemctl start broker bound-broker {'' if unit else 'ringkeeper'}")
+        write(host, "ringkeeper", 3)
+        brokers = host.run(BROKERS)
+        host.run("sh plan back; sh plan back")
+        write(host, "Apache", 4)
+        expect(host.run(BROKERS) == brokers and host.run(UNIT_FILES) == files, "the way back has left a change")
+
+
+def steps_that_must_refuse():
+    with Host(4) as host:
+        kafkas_with_flags_in_the_unit(host, "")
+        write(host, "Apache", 0)
+        expect("later writes will be missing" in host.run("ringkeeper import /var/zk --data-dir copy"), "import does not warn")
+        refuses(host, f"echo authProvider.2=com.example.Own >>{host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan", "com.example.Own")
+        host.run(f"if sh plan prepare; then exit 1; fi; sed -i '$d' {host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan")
+        refuses(host, "sh plan stop", "prepare first")
+        refuses(host, f"ringkeeper adopt {host.zoo_cfg} --owner ringkeeper | sh -s prepare", "jaas.conf")
+        refuses(host, "sh plan prepare; sh plan start", "Apache still runs")
+        refuses(host, "echo sessionRequireClientSASLAuth=false >>/etc/ringkeeper/zoo.cfg; sh plan stop", "anonymous")
+        refuses(host, f"echo maxClientCnxns=7 >>{host.zoo_cfg}; sh plan stop", "prepare again")
+        write(host, "Apache", 1)
+        host.run("sh plan prepare; printf 'admin.enableServer=true\\nadmin.serverPort=2181\\n' >broken; sh plan stop")
+        refuses(host, "cat broken >>/etc/ringkeeper/zoo.cfg; sh plan start", "sh plan back")
+        host.run("sh plan back")
+        write(host, "Apache", 2)
+        host.run("sed -i /admin.serverPort/d /etc/ringkeeper/zoo.cfg; sh plan stop; sh plan start")
+        expect("=2147483648" in host.run("systemctl show -p MemoryMax ringkeeper"), "Apache's memory limit is lost")
+        refuses(host, "touch /var/zk/version-2/new; sh plan back", "Apache has run")
+        write(host, "ringkeeper", 3)
+
+
+@contextlib.contextmanager
+def three_hosts(layouts, settings):
+    """The leader is the last."""
+    with Host(1) as one, Host(2) as two, Host(3) as three:
+        hosts = [one, two, three]
+        members = "".join(f"server.{number}={host.address}:2888:3888;2181\n" for number, host in enumerate(hosts, 1))
+        for host, layout in zip(hosts, layouts, strict=True):
+            start_brokers(host, layout(host, f"initLimit=20\nsyncLimit=10\n{settings}{members}"))
+        yield sorted(hosts, key=Host.server)
 
 
 def an_ensemble_under_load():
-    members = "".join(f"server.{n}=127.0.0.1:290{n}:390{n};220{n}\n" for n in (1, 2, 3))
-    hosts = [Host(n, f"initLimit=20\nsyncLimit=10\nreconfigEnabled=true\n{members}") for n in (1, 2, 3)]
-    hosts.sort(key=Host.mode)
     *preparing, moving = manual.of_test("from-zookeeper", __file__)
-    with writing(",".join(f"127.0.0.1:{host.port}" for host in hosts)) as written:
-        for steps in preparing, [moving]:
-            for host in hosts:
-                host.follow(steps)
-        hosts[0].run("sh plan.sh back")
-        hosts[0].mode()
-    for host, unit in zip(hosts, ["zookeeper", "ringkeeper", "ringkeeper"]):
-        host.run(f"systemctl disable --now {unit}")
+    with three_hosts([partial(debians_package, login="")] * 3, "reconfigEnabled=true\n") as hosts:
+        with writing(",".join(host.address for host in hosts)) as written:
+            for steps in preparing, [moving]:
+                for host in hosts:
+                    manual.follow(steps, *host.there)
+            hosts[0].run("sh plan.sh back")
+        expect([host.server()[0] for host in hosts] == ["Apache", "ringkeeper", "ringkeeper"], "other servers run")
+        back_without_a_quorum(*hosts)
     return f"{len(written)} writes and the session kept"
 
 
-def a_standalone_server_and_back():
-    host = Host(4, "clientPort=2204\n")
-
-    def write(version):
-        host.mode()
-        with connected("127.0.0.1:2204") as client:
-            client.set("/", b"", version)
-
-    write(0)
-    refused = host.run("JVMFLAGS=-Dzookeeper.authProvider.1=com.example.Own ringkeeper adopt apache", fails=True)
-    expect("com.example.Own" in refused and "systemctl" not in refused, f"a plan in spite of an obstacle: {refused}")
-    *planning, preparing, _ = manual.of_test("from-zookeeper", __file__)
-    host.follow(planning)
-    packaged = "mkdir ours new; echo dataDir=$PWD/new >ours/zoo.cfg"
-    expect("prepare first" in host.run(f"{packaged}; sh plan.sh stop", fails=True), "it moves to the package's zoo.cfg")
-    host.follow([preparing])
-    expect("Apache still runs" in host.run("sh plan.sh start", fails=True), "it imports from a running server")
-    host.run("sh plan.sh stop; sh plan.sh start")
-    write(1)
-    expect("Apache has run" in host.run("touch old/version-2/new; sh plan.sh back", fails=True), "it replaces newer data")
-    host.run("rm old/version-2/new; sh plan.sh back")
-    write(2)
-    host.run("systemctl disable --now zookeeper")
+def back_without_a_quorum(apache, other, last):
+    apache.run("systemctl stop zookeeper")
+    other.run("systemctl stop ringkeeper")
+    until("the quorum is lost", lambda: not last.succeeds("ringkeeper health /etc/ringkeeper/zoo.cfg"))
+    last.run("sh plan.sh back >said 2>&1 & until grep waiting said; do sleep 0.1; done; kill $!; systemctl is-active ringkeeper")
+    last.run("systemctl stop ringkeeper")
+    apache.run("systemctl start zookeeper")
+    last.run("sh plan.sh back")
+    expect(last.server()[0] == "Apache", "a stopped member does not go back")
 
 
 def checks():
-    return named(an_ensemble_under_load, a_standalone_server_and_back)
+    alone = [(name, partial(there_and_back, layout)) for name, layout in named(*LAYOUTS)]
+    return alone + named(steps_that_must_refuse, an_ensemble_under_load)

@@ -214,7 +214,11 @@ pykerberos() {
 
 # What judges the image, the chart, the packages and the manual.
 installing() {
-    apt_install binutils xz-utils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit netavark aardvark-dns iptables
+    apt_install binutils xz-utils curl jq netcat-openbsd openssl mandoc rpm podman runc catatonit netavark aardvark-dns iptables systemd
+    # Debian's service of Apache is installed only in containers.
+    if ! compgen -G "$CACHE/zookeeperd_*.deb" >/dev/null; then
+        (cd "$CACHE" && apt-get -qq download zookeeperd || { as_root apt-get -qq update && apt-get -qq download zookeeperd; })
+    fi
     [ -e "$CACHE/helm/.ready" ] && return 0
     venv
     say "helm, and the schemas of Kubernetes"

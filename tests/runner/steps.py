@@ -117,6 +117,7 @@ STEPS += [
     replace(pytest("kernels", NIGHTLY, "tests/kernels", "guest"), on_lto=True),
     replace(suite("kubernetes", NIGHTLY, "python3 tests/install/run.py kubernetes", "system debian jars39 sasl installing kubernetes"),
             on_lto=True),
+    replace(suite("migration", NIGHTLY, "python3 tests/install/run.py interrupted", "system debian jars39 sasl installing"), on_lto=True),
     replace(pytest("storm", NIGHTLY, "tests/servers/java_storm.py", "debian jars39"), on_lto=True, runs_alone=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
     *(Step(f"{name}-long", [NIGHTLY], [cargo.command("test", "--test", test, "no_seed_breaks_a_promise", "--", "--nocapture")],

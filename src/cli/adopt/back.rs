@@ -1,0 +1,138 @@
+//! The step from ringkeeper back to Apache. Both servers' old folders are kept, with the time as a suffix.
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+use ringkeeper_server::DataDirs;
+use ringkeeper_sys::durable;
+use ringkeeper_wire::base::Zxid;
+
+use super::host::{FENCE, Host, finish_folder, give_like, new_suffix, remove, set_aside, with_suffix};
+use super::probe::{Probe, Quorum};
+use super::record::Phase;
+use super::units::{self, ALONE, OURS, systemctl};
+use super::{Outcome, at};
+
+pub fn back(host: &mut Host) -> Outcome {
+    let mut quorum = Quorum::MayBeMissing;
+    if !matches!(host.record.phase, Phase::Exported(_)) {
+        let has_moved = host.has_moved()?;
+        let [ours, _] = host.our_folders();
+        if ours.exists() && has_moved {
+            quorum = export(host)?;
+        } else if ours.exists() && host.record.phase != Phase::Stopped {
+            return Err(format!("{} is not from this plan: move it away", ours.display()).into());
+        } else if has_moved || host.record.phase != Phase::Apache {
+            units::hold()?;
+            leave_our_folders(host, new_suffix(&host.our_folders()))?;
+        }
+    }
+    if let Phase::Exported(suffix) = host.record.phase {
+        replace_apaches_folders(host, suffix)?;
+        leave_our_folders(host, suffix)?;
+    }
+    remove(&host.fence())?;
+    start_apache(host)?;
+    units::remove_our_drop_ins()?;
+    let mode = Probe::new(&host.apache.config, &host.args.member)?
+        .await_serving(|| host.apaches_process(), host.record.zxid.map(Zxid), quorum)
+        .map_err(|why| format!("Apache has its data, but does not serve: {why}. See its log"))?;
+    host.enter(Phase::Apache)?;
+    if let Some(mode) = mode {
+        println!("Apache is serving as {mode}");
+    }
+    Ok(())
+}
+
+pub fn has_written_since(host: &Host, time: SystemTime) -> bool {
+    let files = host.apaches_folders().into_iter().flat_map(fs::read_dir).flatten().flatten();
+    files
+        .filter(|it| it.file_name() != FENCE)
+        .any(|it| it.metadata().and_then(|it| it.modified()).is_ok_and(|it| it > time))
+}
+
+/// Errors: both servers have data that the other lacks.
+pub fn refuse_newer_data(host: &Host) -> Result<(), String> {
+    let imported = fs::metadata(host.marker()).and_then(|it| it.modified()).map_err(at(&host.marker()))?;
+    if has_written_since(host, imported) || host.apaches_process().is_some() {
+        let [ours, _] = host.our_folders();
+        return Err(format!("Apache has run since the import. To keep its data, move {} away", ours.display()));
+    }
+    Ok(())
+}
+
+fn export_folder(host: &Host) -> PathBuf {
+    host.apache.data_dir.join("export.ringkeeper")
+}
+
+/// Stops ringkeeper, and writes its data beside Apache's.
+fn export(host: &mut Host) -> Outcome<Quorum> {
+    refuse_newer_data(host)?;
+    let mut quorum = Quorum::MayBeMissing;
+    if host.apache.can_be_spared() && host.our_process().is_some() {
+        let advice = format!("To go back regardless of the quorum, first run: systemctl stop {ALONE} {OURS}");
+        host.await_spare_quorum().map_err(|why| format!("{why}. {advice}"))?;
+        quorum = Quorum::Exists;
+    }
+    units::hold()?;
+    let target = export_folder(host);
+    let [ours, apaches] = [host.our_folders(), host.apaches_folders()];
+    let convert = || -> Outcome {
+        if target.exists() {
+            fs::remove_dir_all(&target).map_err(at(&target))?;
+        }
+        let directories = DataDirs::new(&host.args.data_dir, host.args.journal_dir());
+        println!(
+            "{}",
+            ringkeeper_convert::export(&host.args.data_dir, &directories, &target, &mut |line| eprintln!("{line}"))?
+        );
+        let model = if apaches[0].exists() { &apaches[0] } else { &host.apache.data_dir };
+        Ok(finish_folder(&target.join("version-2"), &ours[0], model)?)
+    };
+    convert().inspect_err(|_| eprintln!("To have ringkeeper serve again, run: {}", host.command("start")))?;
+    host.enter(Phase::Exported(new_suffix(&[ours, apaches].concat())))?;
+    Ok(quorum)
+}
+
+/// The fence leaves last, with the old logs.
+fn replace_apaches_folders(host: &Host, suffix: i64) -> Result<(), String> {
+    let [snapshots, logs] = host.apaches_folders();
+    let exported = export_folder(host).join("version-2");
+    if exported.exists() {
+        set_aside(&snapshots, suffix)?;
+        durable::rename(&exported, &snapshots).map_err(at(&exported))?;
+    }
+    let _ = fs::remove_dir(export_folder(host));
+    if !super::process::is_same_file(&snapshots, &logs) {
+        set_aside(&logs, suffix)?;
+        fs::create_dir_all(&logs).map_err(at(&logs))?;
+        give_like(&logs, &snapshots)?;
+    }
+    remove(&with_suffix(&logs, suffix).join(FENCE))
+}
+
+fn leave_our_folders(host: &mut Host, suffix: i64) -> Result<(), String> {
+    host.our_folders().iter().try_for_each(|folder| set_aside(folder, suffix))?;
+    remove(&host.marker())?;
+    host.enter(Phase::Stopping)
+}
+
+/// In the way in which it ran.
+fn start_apache(host: &Host) -> Result<(), String> {
+    host.record.unit.iter().try_for_each(|unit| unit.restore())?;
+    if host.apaches_process().is_some() {
+        return Ok(());
+    }
+    match (&host.record.unit, &host.record.launch) {
+        (Some(unit), _) if unit.ran_apache => {
+            let _ = systemctl(&["reset-failed", &unit.name]);
+            systemctl(&["restart", ALONE, &unit.name]).map(drop)
+        }
+        (_, Some(launch)) if units::has_systemd() => {
+            launch.start().map_err(|error| format!("cannot start Apache: {error}"))
+        }
+        // The plans of earlier releases have disabled the unit, and left no record.
+        _ => systemctl(&["enable", "--now", &host.args.unit]).map(drop),
+    }
+}

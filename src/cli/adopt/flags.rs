@@ -1,0 +1,80 @@
+//! What becomes of the flags of Apache's JVM. No text here shows a value.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use ringkeeper_config::jvm;
+use ringkeeper_config::keys::{self, Class};
+
+use super::process::{Launch, flags_file};
+
+/// These restrict access, and have no counterpart.
+const JAVAS_GUARDS: [&str; 2] = ["java.security.manager", "com.sun.net.ssl.checkRevocation"];
+
+#[derive(Default)]
+pub struct Flags {
+    /// The definitions to carry over. A JAAS file may refer to those that are no settings.
+    pub definitions: BTreeMap<String, String>,
+    pub settings: BTreeSet<String>,
+    pub without_effect: BTreeSet<String>,
+    pub losses: Vec<String>,
+    pub obstacles: Vec<String>,
+}
+
+pub fn is_setting(name: &str) -> bool {
+    keys::in_flags(name).is_some_and(|(key, ..)| !matches!(key.class, Class::Pointless(..)))
+}
+
+/// The absolute form of a setting that names a file by a relative path.
+pub fn absolute_file(key: &str, value: &str, directory: &Path) -> Option<String> {
+    let names_file = [".location", "Path", "login.config", "krb5.conf"].iter().any(|ending| key.ends_with(ending));
+    let file = directory.join(value);
+    (names_file && !value.starts_with('/') && file.is_file()).then(|| file.display().to_string())
+}
+
+impl Flags {
+    pub fn of(launch: &Launch) -> Flags {
+        let mut flags = Flags::default();
+        for word in &launch.flags {
+            if let Some(loss) = jvm::lost_monitoring(word) {
+                flags.losses.push(loss);
+            } else if let Some((name, value)) = jvm::definition(word) {
+                flags.define(name, absolute_file(name, value, &launch.directory).as_deref().unwrap_or(value));
+            } else if let Some(file) = flags_file(word) {
+                flags.obstacles.push(format!("Apache has taken flags from {file}, which cannot be read"));
+            } else if word.starts_with('-') {
+                flags.without_effect.extend(word.split('=').next().map(String::from));
+            }
+        }
+        flags
+    }
+
+    fn define(&mut self, name: &str, value: &str) {
+        if JAVAS_GUARDS.contains(&name) && !["false", "allow", "disallow"].contains(&value) {
+            self.obstacles
+                .push(format!("-D{name} restricts access, and cannot be carried over; restart Apache without it"));
+        }
+        let names = if is_setting(name) { &mut self.settings } else { &mut self.without_effect };
+        // Without its `=`, the name may have the secret in it.
+        names.insert(if value.is_empty() && keys::Key::is_secret(name) {
+            "-D(hidden)".into()
+        } else {
+            format!("-D{name}")
+        });
+        if is_setting(name) || keys::in_flags(name).is_none() {
+            self.definitions.insert(name.to_owned(), value.to_owned());
+        }
+    }
+
+    /// The value of SERVER_JVMFLAGS.
+    pub fn line(&self) -> String {
+        let words = self.definitions.iter().map(|(name, value)| format!("-D{name}={value}"));
+        Vec::from_iter(words.filter(|word| !word.contains(char::is_whitespace))).join(" ")
+    }
+
+    /// The settings that cannot stand in [`Flags::line`], under their keys for zoo.cfg.
+    pub fn with_blanks(&self) -> impl Iterator<Item = (String, String)> {
+        let with_blanks = self.definitions.iter().filter(|(_, value)| value.contains(char::is_whitespace));
+        with_blanks.filter_map(|(name, value)| Some((keys::in_flags(name)?.1, value.clone())))
+    }
+}

@@ -1,0 +1,283 @@
+//! The steps from Apache to ringkeeper.
+
+use std::process::Command;
+use std::time::Duration;
+
+use ringkeeper_client::roll::Answer;
+use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::ImportOptions;
+use ringkeeper_wire::base::Zxid;
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::host::{Host, finish_folder, new_suffix, output, remove, set_aside, write};
+use super::installation::client_port;
+use super::probe::{Probe, Quorum, within};
+use super::process::{listeners, user_of_data};
+use super::record::Phase;
+use super::units::{self, ApacheUnit, OURS, systemctl};
+use super::{Outcome, at, plan};
+
+const STOP: Duration = Duration::from_secs(90);
+
+const FENCE_TEXT: &str = "ringkeeper has replaced this server. This file keeps Apache from starting with outdated data.\n\
+                          The step `back` of `ringkeeper adopt` brings the new data here, and removes the file.\n";
+
+pub fn prepare(host: &mut Host) -> Outcome {
+    if host.has_moved()? {
+        return Err("this host has moved, and its configuration stays as it is".to_owned().into());
+    }
+    refuse_foreign_data(host)?;
+    plan::refuse(&plan::obstacles(&host.apache, &host.args))?;
+    let copy = host.apache.copy(&host.args)?;
+    output(Command::new("install").args(["-d", "-m750"]).args(folders(host)))?;
+    // The operator's edits stay, unless Apache's own file has changed.
+    for (file, bytes) in
+        copy.iter().filter(|(file, bytes)| !file.exists() || host.record.copy.get(*file) != Some(bytes))
+    {
+        write(file, bytes, 0o640)?;
+    }
+    host.record.copy = copy;
+    observe(host)?;
+    if host.apache.launch.is_none() {
+        eprintln!("{}", plan::NOT_CHECKED);
+    }
+    check(host)
+}
+
+fn folders(host: &Host) -> [&std::path::Path; 3] {
+    [&host.args.config_dir, &host.args.data_dir, host.args.journal_dir()]
+}
+
+fn refuse_foreign_data(host: &Host) -> Result<(), String> {
+    match host.our_folders().iter().find(|it| it.exists() && host.record.phase != Phase::Stopped) {
+        Some(folder) => Err(format!("{} exists: ringkeeper has run here before. Move it away", folder.display())),
+        None => Ok(()),
+    }
+}
+
+/// Records how Apache runs and what it answers.
+fn observe(host: &mut Host) -> Result<(), String> {
+    let Host { apache, record, args, .. } = host;
+    if record.phase == Phase::Apache && (apache.process.is_some() || apache.launch.is_none()) {
+        record.launch = apache.launch.clone();
+        record.unit = ApacheUnit::find(apache.process, &args.unit);
+        record.zxid = None;
+        record.requires_login = !apache.config.auth.enforce_auth_schemes.is_empty();
+    }
+    let probe = Probe::new(&apache.config, &args.member)?;
+    if let Some(Answer::Serving { zxid, .. }) = apache.process.map(|_| probe.ask()) {
+        record.zxid = Some(zxid.0);
+        record.requires_login = probe.requires_login().unwrap_or(record.requires_login);
+    }
+    record.save(&args.config_dir)
+}
+
+/// Sets ringkeeper's unit up, with the least access under which a server would start.
+fn check(host: &Host) -> Outcome {
+    let owner = host.args.owner.as_deref().unwrap_or(OURS);
+    let mut attempts = vec![(format!("{owner}:"), format!("User={owner}"), "")];
+    if units::has_systemd() {
+        attempts.push((
+            format!("{owner}:"),
+            format!("User={owner}\nProtectHome=read-only"),
+            " It may read home directories.",
+        ));
+        attempts.extend(host.record.launch.iter().filter(|_| host.args.owner.is_none()).map(|apache| {
+            let (user, group, groups) = (apache.user, apache.group, apache.groups.join(" "));
+            let lines = format!(
+                "User={user}\nGroup={group}\nSupplementaryGroups={OURS} {groups}\nProtectHome=read-only\nRemoveIPC=no"
+            );
+            (format!("{user}:{group}"), lines, " It runs as Apache's user, who alone can read some of its files.")
+        }));
+    }
+    let zoo_cfg = host.zoo_cfg();
+    let mut report = String::new();
+    for (account, access, remark) in attempts {
+        output(Command::new("chown").arg(&account).args(folders(host)))?;
+        output(Command::new("chown").args(["-h", &account]).args(host.record.copy.keys().filter(|it| it.exists())))?;
+        let checked = if units::has_systemd() {
+            let limits = units::limits(host.record.unit.as_ref(), host.record.launch.as_ref());
+            units::configure(&host.args, &[limits, vec![access]].concat())?;
+            units::check_in_sandbox(&host.args)
+        } else {
+            output(Command::new("runuser").args(["-u", owner, "--", OURS, "check-config"]).arg(&zoo_cfg)).map(drop)
+        };
+        if let Err(why) = checked {
+            report = why;
+            continue;
+        }
+        our_config(host)?;
+        println!("A server would start with {}.{remark}", zoo_cfg.display());
+        return Ok(());
+    }
+    let remarks = Vec::from_iter(report.lines().filter(|line| !line.contains("  # ") && !line.contains("SIGHUP")));
+    Err(format!("ringkeeper's unit would not start with {}:\n{}", zoo_cfg.display(), remarks.join("\n")).into())
+}
+
+/// Errors: the copy has been edited so that it would not take Apache's place.
+fn our_config(host: &Host) -> Result<Config, String> {
+    let zoo_cfg = host.zoo_cfg();
+    let config = Config::inspect(&Request::file(&zoo_cfg)).map_err(|error| error.to_string())?;
+    if host.record.requires_login && config.auth.enforce_auth_schemes.is_empty() {
+        return Err(at(&zoo_cfg)(
+            "it lets anonymous clients in, and Apache refuses them; add sessionRequireClientSASLAuth=true",
+        ));
+    }
+    if config.journal.data_dir != host.args.data_dir || config.journal.data_log_dir != host.args.journal_dir() {
+        return Err(at(&zoo_cfg)(
+            "its directories are not the plan's; give them to `adopt` as --data-dir and --data-log-dir",
+        ));
+    }
+    Ok(config)
+}
+
+/// All that can be checked while Apache serves.
+fn check_before_stop(host: &mut Host) -> Outcome {
+    if host.record.copy.is_empty() {
+        return Err("run the step prepare first".to_owned().into());
+    }
+    refuse_foreign_data(host)?;
+    plan::refuse(&plan::obstacles(&host.apache, &host.args))?;
+    if host.apache.copy(&host.args)? != host.record.copy {
+        return Err("Apache's configuration or flags have changed: run the step prepare again".to_owned().into());
+    }
+    observe(host)?;
+    check(host)
+}
+
+fn has_moved(host: &Host) -> Result<bool, String> {
+    if matches!(host.record.phase, Phase::Exported(_)) {
+        return Err("the step back was interrupted, and must be finished first".to_owned());
+    }
+    host.has_moved()
+}
+
+pub fn stop(host: &mut Host) -> Outcome {
+    if has_moved(host)? {
+        println!("This host has moved.");
+        return Ok(());
+    }
+    check_before_stop(host)?;
+    stop_apache(host)
+}
+
+pub fn move_member(host: &mut Host) -> Outcome {
+    if !has_moved(host)? {
+        if !host.apache.can_be_spared() {
+            return Err("no voter can be spared: run the steps stop and start".to_owned().into());
+        }
+        check_before_stop(host)?;
+        if host.apaches_process().is_some() {
+            host.await_spare_quorum()?;
+        }
+        stop_apache(host)?;
+    }
+    start(host, Quorum::Exists)
+}
+
+fn stop_apache(host: &mut Host) -> Outcome {
+    if host.record.phase == Phase::Apache {
+        host.enter(Phase::Stopping)?;
+    }
+    units::hold()?;
+    let process = host.apaches_process();
+    match &host.record.unit {
+        Some(unit) => unit.become_stand_in()?,
+        None if units::has_systemd() => {}
+        None => units::disable_if_active(&host.args.unit)?,
+    }
+    if let Some(process) = process.filter(|it| !it.has_ended()) {
+        let _ = Pid::from_raw(process.0).map(|pid| kill_process(pid, Signal::TERM));
+        within(STOP, || process.has_ended());
+        // A supervisor would start it again about now.
+        within(Duration::from_millis(1500), || host.apaches_process().is_some());
+    }
+    refuse_running_apache(host, "If a supervisor starts it, turn that off. Then repeat this step")?;
+    host.enter(Phase::Stopped)?;
+    println!("Apache has stopped.");
+    Ok(())
+}
+
+fn refuse_running_apache(host: &Host, advice: &str) -> Result<(), String> {
+    let by_data = || user_of_data(&[&host.apache.data_dir, &host.apache.log_dir]);
+    if let Some(pid) = host.apaches_process().map(|it| it.0).or_else(by_data) {
+        return Err(format!("Apache still runs, as process {pid}. {advice}"));
+    }
+    match client_port(&host.apache.config).filter(|port| !listeners(*port).is_empty()) {
+        Some(port) => Err(format!("a program still listens on {port}. {advice}")),
+        None => Ok(()),
+    }
+}
+
+pub fn start(host: &mut Host, quorum: Quorum) -> Outcome {
+    if has_moved(host)? {
+        println!("This host has moved.");
+        super::back::refuse_newer_data(host)?;
+    } else {
+        refuse_running_apache(host, "Run the step stop first")?;
+        if host.record.phase != Phase::Stopped {
+            stop(host)?;
+        }
+        import(host)?;
+    }
+    host.enter(Phase::Moved)?;
+    let config = our_config(host)?;
+    units::release()?;
+    if units::has_systemd() || host.our_process().is_none() {
+        systemctl(&["enable", "--now", OURS])?;
+    }
+    let probe = Probe::new(&config, &host.args.member)?;
+    let mode = probe
+        .await_serving(|| host.our_process(), host.record.zxid.map(Zxid), quorum)
+        .map_err(|why| format!("ringkeeper does not serve: {why}. See `journalctl -u {OURS}`"))?;
+    let Some(mode) = mode else { return Ok(()) };
+    match host.record.requires_login.then(|| probe.requires_login()) {
+        Some(Some(false)) => {
+            units::hold()?;
+            return Err("ringkeeper let an anonymous client in, unlike Apache, and has been stopped".to_owned().into());
+        }
+        Some(None) => println!("A login is configured as required, but no session could be opened to try that."),
+        Some(Some(true)) | None => {}
+    }
+    println!("serving as {mode}");
+    Ok(())
+}
+
+fn import(host: &Host) -> Outcome {
+    let Host { apache, args, .. } = host;
+    let ours = host.our_folders();
+    let suffix = new_suffix(&ours);
+    ours.iter().try_for_each(|unfinished| set_aside(unfinished, suffix))?;
+    remove(&host.fence())?;
+    let began = std::time::SystemTime::now();
+    let options = ImportOptions { trust_empty: apache.config.journal.trust_empty, ..ImportOptions::default() };
+    let say = &mut |line: &str| eprintln!("{line}");
+    let report = ringkeeper_convert::import(
+        &apache.data_dir,
+        Some(&apache.log_dir),
+        &args.data_dir,
+        Some(args.journal_dir()),
+        &options,
+        say,
+    )?;
+    println!("{report}");
+    // A member may show a commit before its own log has it, and gets that from its leader.
+    if let Some(shown) =
+        host.record.zxid.map(Zxid).filter(|it| apache.config.ensemble.is_none() && report.last_zxid < *it)
+    {
+        return Err(format!("Apache had reached zxid {shown}, but its files end at {}", report.last_zxid).into());
+    }
+    finish_folder(&ours[0], &host.apaches_folders()[0], &args.data_dir)?;
+    write(&host.fence(), FENCE_TEXT.as_bytes(), 0o644)?;
+    let advice = "It was started during the import: run the step stop again";
+    let unchanged =
+        refuse_running_apache(host, advice).and_then(|()| match super::back::has_written_since(host, began) {
+            true => Err(format!("Apache's files have changed. {advice}")),
+            false => Ok(()),
+        });
+    if unchanged.is_err() {
+        remove(&host.fence())?;
+    }
+    unchanged?;
+    Ok(write(&host.marker(), b"", 0o644)?)
+}

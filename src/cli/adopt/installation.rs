@@ -1,0 +1,143 @@
+//! The configuration that Apache runs with, and its copy for ringkeeper.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use ringkeeper_config::keys::{self, Origin};
+use ringkeeper_config::{
+    Config, Machine, Outside, Place, Request, Role, Setting, assemble, properties, replace_settings, value_in,
+};
+
+use super::flags::{Flags, absolute_file};
+use super::process::{Launch, Process};
+use super::{AdoptArgs, absolute, at, quoted};
+
+const SCRIPTS: [&str; 2] = ["java.env", "zookeeper-env.sh"];
+
+pub struct Installation {
+    pub zoo_cfg: PathBuf,
+    pub config: Config,
+    pub process: Option<Process>,
+    /// Of the running process, or else of the last one that a step has seen.
+    pub launch: Option<Launch>,
+    pub flags: Flags,
+    pub data_dir: PathBuf,
+    pub log_dir: PathBuf,
+}
+
+/// This machine, with the flags of a process in place of those in scripts and variables.
+struct WithFlags<'a>(&'a Flags);
+
+impl Outside for WithFlags<'_> {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if SCRIPTS.iter().any(|name| path.ends_with(name)) {
+            Err(io::ErrorKind::NotFound.into())
+        } else {
+            fs::read(path)
+        }
+    }
+
+    fn resolve(&self, host: &str) -> Option<IpAddr> {
+        Machine.resolve(host)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        (name == "SERVER_JVMFLAGS").then(|| self.0.line())
+    }
+}
+
+pub fn client_port(config: &Config) -> Option<SocketAddr> {
+    config.client.client_addr.or(config.client.secure.addr)
+}
+
+/// Apache takes such a key only from a flag, whatever zoo.cfg says.
+fn is_only_a_flag(key: &str) -> bool {
+    keys::in_file(key).is_some_and(|it| it.origin == Origin::Bare)
+}
+
+impl Installation {
+    /// Changes to Apache's working directory, on which its relative paths depend.
+    pub fn find(zoo_cfg: &Path, last_seen: Option<Launch>) -> Result<Installation, String> {
+        let on_port = || {
+            let process = Process::listening_on(client_port(&Config::inspect(&Request::file(zoo_cfg)).ok()?)?)?;
+            Some((process, process.launch()?))
+        };
+        let (process, launch) = Process::apache_with(zoo_cfg).or_else(on_port).unzip();
+        let launch = launch.or(last_seen);
+        let flags = launch.as_ref().map(Flags::of).unwrap_or_default();
+        let zoo_cfg = launch.as_ref().map_or(zoo_cfg, |it| &it.zoo_cfg).to_owned();
+        let mut request = Request::file(&zoo_cfg);
+        let config = if let Some(launch) = &launch {
+            // A directory that is gone has no file that Apache needs.
+            let _ = std::env::set_current_dir(&launch.directory);
+            let of_apache = |(key, value)| Setting::new(key, value, Place::CommandLine("of Apache".into()));
+            request.defaults.extend(flags.with_blanks().map(of_apache));
+            request
+                .overrides
+                .extend(flags.definitions.clone().into_iter().filter(|it| is_only_a_flag(&it.0)).map(of_apache));
+            assemble(&request, &WithFlags(&flags))
+        } else {
+            Config::inspect(&request)
+        };
+        let config = config.map_err(|error| format!("{error} [{}]", error.code()))?;
+        let data_dir = absolute(&config.journal.data_dir);
+        let log_dir = absolute(&config.journal.data_log_dir);
+        Ok(Installation { zoo_cfg, config, process, launch, flags, data_dir, log_dir })
+    }
+
+    /// Whether the others go on while this server is down.
+    pub fn can_be_spared(&self) -> bool {
+        let members = self.config.ensemble.iter().flat_map(|it| it.members.values());
+        members.filter(|it| it.role == Role::Participant).count() > 2
+    }
+
+    /// ringkeeper's files, with their contents.
+    pub fn copy(&self, args: &AdoptArgs) -> Result<BTreeMap<PathBuf, Vec<u8>>, String> {
+        let read = |file: &Path| fs::read(file).map_err(at(file));
+        let original = read(&self.zoo_cfg)?;
+        let mut files = self.scripts(&args.config_dir);
+        files.extend(read(&self.data_dir.join("myid")).map(|id| (args.data_dir.join("myid"), id)));
+        let mut settings = BTreeMap::new();
+        for entry in properties::parse(&original).unwrap_or_default() {
+            let file = absolute_file(&entry.key, entry.value.trim(), &absolute(".".as_ref()));
+            settings.remove(&entry.key);
+            settings.extend(file.map(|file| (entry.key, file)));
+        }
+        let is_overridden = |key: &str| is_only_a_flag(key) && self.flags.definitions.contains_key(key);
+        settings.retain(|key, _| !is_overridden(key));
+        settings.extend(
+            self.flags.with_blanks().filter(|(key, _)| is_overridden(key) || value_in(&original, key).is_none()),
+        );
+        settings.insert("dataDir".into(), args.data_dir.display().to_string());
+        settings.insert("dataLogDir".into(), args.journal_dir().display().to_string());
+        if let Some(members) = value_in(&original, "dynamicConfigFile").filter(|it| !it.trim().is_empty()) {
+            let members = Path::new(members.trim());
+            let copy = args.config_dir.join(members.file_name().unwrap_or_default());
+            settings.insert("dynamicConfigFile".into(), copy.display().to_string());
+            files.insert(copy, read(members)?);
+        }
+        let lines = Vec::from_iter(settings.iter().map(|(key, value)| (&**key, &**value)));
+        let mut text = replace_settings(&original, |key| settings.contains_key(key) || is_overridden(key), &[]);
+        text.extend(format!("\n# Adopted from {}\n", self.zoo_cfg.to_string_lossy().escape_debug()).bytes());
+        files.insert(args.config_dir.join("zoo.cfg"), replace_settings(&text, |_| false, &lines));
+        Ok(files)
+    }
+
+    /// Both scripts are always written, so that none of an earlier copy stays in effect.
+    fn scripts(&self, folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+        let texts = if self.launch.is_some() {
+            [
+                format!("# The flags of Apache's process.\nSERVER_JVMFLAGS={}\n", quoted(&self.flags.line())).into(),
+                Vec::new(),
+            ]
+        } else {
+            let [flags, variables] =
+                SCRIPTS.map(|name| fs::read(self.zoo_cfg.with_file_name(name)).unwrap_or_default());
+            let names_file = String::from_utf8_lossy(&variables).contains("ZOOCFG");
+            [flags, [variables, if names_file { "\nZOOCFG=zoo.cfg\n" } else { "" }.into()].concat()]
+        };
+        SCRIPTS.iter().map(|name| folder.join(name)).zip(texts).collect()
+    }
+}

@@ -1,0 +1,148 @@
+//! `adopt`: replaces this host's Apache ZooKeeper. It prints a plan, and the plan's steps call it again with `--step`.
+//!
+//! ```text
+//!   process.rs       Apache's process, as /proc shows it     units.rs    systemd
+//!   flags.rs         its Java flags                          probe.rs    questions to the server on the client port
+//!   installation.rs  its configuration, and the copy         record.rs   what the steps remember
+//!   plan.rs          the findings and the script             forward.rs, back.rs   the steps
+//! ```
+//!
+//! Every step can be repeated, wherever it was interrupted. At no moment can both servers start.
+
+mod back;
+mod flags;
+mod forward;
+mod host;
+mod installation;
+mod plan;
+mod probe;
+mod process;
+mod record;
+mod units;
+
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use host::Host;
+pub use process::user_of_data;
+use ringkeeper_config::{Machine, jvm};
+use ringkeeper_convert::ConvertError;
+
+#[derive(Clone, Debug, Args)]
+pub struct AdoptArgs {
+    /// Apache's zoo.cfg, or its directory.
+    pub apache: PathBuf,
+
+    /// Apache's systemd unit, if its process does not show one.
+    #[arg(long, value_name = "NAME", default_value = "zookeeper")]
+    pub unit: String,
+
+    /// Directory for the copy of the configuration.
+    #[arg(long, value_name = "DIR", default_value = units::CONFIG_DIR)]
+    pub config_dir: PathBuf,
+
+    /// Directory for the converted data.
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/ringkeeper")]
+    pub data_dir: PathBuf,
+
+    /// Directory for the journal [default: --data-dir].
+    #[arg(long, value_name = "DIR")]
+    pub data_log_dir: Option<PathBuf>,
+
+    /// The user who will run the server [default: ringkeeper, or Apache's user if only that user can read a file].
+    #[arg(long, value_name = "NAME")]
+    pub owner: Option<String>,
+
+    /// Carry out a step of the plan.
+    #[arg(long, value_enum, hide = true, requires = "plan")]
+    step: Option<Step>,
+
+    /// The plan's file, for messages.
+    #[arg(long, hide = true)]
+    plan: Option<String>,
+
+    /// This member's client address, for `ok-to-stop`.
+    #[arg(long, hide = true, default_value = "")]
+    member: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+enum Step {
+    Prepare,
+    Move,
+    Stop,
+    Start,
+    Back,
+}
+
+pub struct Failure {
+    pub text: String,
+    pub exit_code: u8,
+}
+
+type Outcome<T = ()> = Result<T, Failure>;
+
+impl From<String> for Failure {
+    fn from(text: String) -> Failure {
+        Failure { text, exit_code: 1 }
+    }
+}
+
+impl From<ConvertError> for Failure {
+    fn from(error: ConvertError) -> Failure {
+        Failure { text: ringkeeper_tools::with_code(&error, error.code()), exit_code: 3 }
+    }
+}
+
+pub fn run(args: &AdoptArgs) -> Outcome {
+    let args = AdoptArgs {
+        apache: absolute(&if args.apache.is_dir() { zoo_cfg_in(&args.apache) } else { args.apache.clone() }),
+        config_dir: absolute(&args.config_dir),
+        data_dir: absolute(&args.data_dir),
+        data_log_dir: args.data_log_dir.as_deref().map(absolute),
+        ..args.clone()
+    };
+    let Some(step) = args.step else { return plan::print(&args) };
+    let with_code = |it: Failure| Failure { text: ringkeeper_tools::with_code(it.text, "RK1605"), ..it };
+    let mut host = Host::open(args).map_err(with_code)?;
+    let outcome = match step {
+        Step::Prepare => forward::prepare(&mut host),
+        Step::Move => forward::move_member(&mut host),
+        Step::Stop => forward::stop(&mut host),
+        Step::Start => forward::start(&mut host, probe::Quorum::MayBeMissing),
+        Step::Back => back::back(&mut host),
+    };
+    outcome.map_err(with_code).map_err(|mut failure| {
+        if host.has_stopped_apache() {
+            failure.text += &format!("\nTo have Apache serve again, run: {}", host.command("back"));
+        }
+        failure
+    })
+}
+
+impl AdoptArgs {
+    fn journal_dir(&self) -> &Path {
+        self.data_log_dir.as_deref().unwrap_or(&self.data_dir)
+    }
+}
+
+/// The file that `zkServer.sh` takes.
+fn zoo_cfg_in(folder: &Path) -> PathBuf {
+    let name = jvm::assigned(folder, &Machine).remove("ZOOCFG").or_else(|| std::env::var("ZOOCFG").ok());
+    folder.join(name.filter(|name| !name.is_empty()).unwrap_or_else(|| "zoo.cfg".to_owned()))
+}
+
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+/// Names the file of an error.
+fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+    move |error| format!("{}: {error}", path.display())
+}
+
+/// One word for a shell.
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
+}

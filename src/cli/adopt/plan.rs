@@ -1,0 +1,261 @@
+//! The plan: what `adopt` has found, as the comments of a shell script that runs the steps.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::Path;
+
+use ringkeeper_config::{Config, Machine, Place, jvm};
+use ringkeeper_convert::Holdings;
+use ringkeeper_sys::layout::is_same_directory;
+use ringkeeper_wire::base::PeerAddress;
+
+use super::flags::is_setting;
+use super::installation::{Installation, client_port};
+use super::process::{Process, is_same_file};
+use super::record::Record;
+use super::units::{self, ApacheUnit};
+use super::{AdoptArgs, Outcome, quoted};
+use crate::cli::check::{self, Findings};
+use crate::cli::health::from_here;
+
+pub const NOT_CHECKED: &str = "No running Apache was found. So its flags, user, limits and unit could not be checked, nor whether it\n\
+    requires a login. Only zoo.cfg, java.env and zookeeper-env.sh count. If you can, start Apache and repeat this as root.";
+
+const STEPS: &str = r#"case ${1:-} in
+prepare | move | stop | start | back) ;;
+*) echo "usage: sh $0 prepare|move|stop|start|back" >&2 && exit 2 ;;
+esac
+exec ringkeeper adopt "$apache_cfg" --unit="$apache_unit" --config-dir="$conf" --data-dir="$data" --data-log-dir="$journal" \
+    ${owner:+"--owner=$owner"} --member="$server" --plan="$0" --step="$1"
+"#;
+
+/// Prints the findings, and the script if there can be one. Errors: what stands in the way.
+pub fn print(args: &AdoptArgs) -> Outcome {
+    let last_seen = Record::load(&args.config_dir).ok().and_then(|record| record.launch);
+    let apache = Installation::find(&args.apache, last_seen.filter(|it| is_same_file(&it.zoo_cfg, &args.apache)))?;
+    let found = Findings::of(&apache.config, &check::topology()?);
+    let obstacles = [found.errors, obstacles(&apache, args)].concat();
+    println!("#!/bin/sh\n# From Apache ZooKeeper to ringkeeper, on this host.");
+    chapter("Works as it is", &[working(&apache.config), carried_over(&apache, args)].concat());
+    chapter("Differs", &[found.warnings, left_behind(&apache, args), differences(&apache.config, args)].concat());
+    if !obstacles.is_empty() {
+        chapter("Stands in the way", &obstacles);
+        println!("exit 1");
+    }
+    refuse(&obstacles)?;
+    chapter("The plan, as root", &order(&apache));
+    print!("\n{}\n{STEPS}", variables(&apache, args));
+    Ok(())
+}
+
+pub fn refuse(obstacles: &[String]) -> Result<(), String> {
+    if obstacles.is_empty() {
+        return Ok(());
+    }
+    Err(format!("this installation cannot be taken over yet: {} [RK1601]", obstacles.join("\n  and ")))
+}
+
+fn chapter(title: &str, items: &[String]) {
+    println!("#\n# {title}");
+    // A value with a line break must not become a command.
+    items.iter().for_each(|item| println!("#   - {}", item.replace('\n', "\n#     ")));
+}
+
+/// `None` without names.
+fn listing(title: &str, names: impl IntoIterator<Item = String>) -> Option<String> {
+    let lines = Vec::from_iter(Vec::from_iter(names).chunks(4).map(|some| some.join(", ")));
+    (!lines.is_empty()).then(|| format!("{title} {}.", lines.join(",\n")))
+}
+
+fn working(config: &Config) -> Vec<String> {
+    let mut found = vec![match &config.ensemble {
+        Some(ensemble) => format!("Server {} of {} members.", ensemble.my_id, ensemble.members.len()),
+        None => "A standalone server.".to_owned(),
+    }];
+    // A line with a notice is listed among the differences.
+    let differs = |place: &Place| {
+        matches!(place, Place::Line { file, .. } if Some(file) == config.config_file.as_ref())
+            && config.warnings.iter().any(|it| it.place.as_ref() == Some(place))
+    };
+    let keys =
+        config.effective.iter().filter(|it| it.place.as_ref().is_some_and(|it| !differs(it))).map(|it| it.key.clone());
+    found
+        .extend(listing("The settings", keys.filter(|key| key != "admin.enableServer" || config.http.admin.is_some())));
+    found.extend(config.auth.login.as_ref().map(|login| login.line()));
+    found.extend(config.quorum.guard.as_ref().map(|guard| guard.line()));
+    found
+}
+
+fn carried_over(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
+    let unit = ApacheUnit::find(apache.process, &args.unit);
+    let mut found = Vec::new();
+    if let (Some(process), Some(launch)) = (apache.process, &apache.launch) {
+        let how = match (unit.as_ref().filter(|it| it.ran_apache), units::service_of(process)) {
+            (Some(unit), _) => format!("in {}", unit.name),
+            (None, Some(other)) => {
+                format!("started by hand in {other}. If that unit is Apache's own, give it as --unit")
+            }
+            (None, None) => "started by hand".to_owned(),
+        };
+        found.push(format!("Apache is process {} of user {}, {how}.", process.0, launch.user));
+    }
+    found.extend(listing("The flags", apache.flags.settings.clone()));
+    found.extend(listing("The limits", units::limits(unit.as_ref(), apache.launch.as_ref())));
+    found.extend(listing(
+        "These units keep running, and will depend on ringkeeper:",
+        unit.iter().flat_map(|it| it.dependents()),
+    ));
+    found
+}
+
+/// What the running process has and ringkeeper will lack, and where the files differ from the process.
+fn left_behind(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
+    if apache.launch.is_none() {
+        return vec![NOT_CHECKED.to_owned()];
+    }
+    let mut found = apache.flags.losses.clone();
+    found.extend(listing("These flags have no effect here:", apache.flags.without_effect.clone()));
+    let written = jvm::flags(apache.zoo_cfg.parent(), &Machine).definitions.into_iter().map(|it| it.key);
+    let unused = written.filter(|name| is_setting(name) && !apache.flags.definitions.contains_key(name));
+    found.extend(listing("The process lacks these flags of scripts or variables, so they are left out:", unused));
+    if !is_same_file(&apache.zoo_cfg, &args.apache) {
+        found.push(format!(
+            "The process on the client port has read {}, so that file counts.",
+            apache.zoo_cfg.display()
+        ));
+    }
+    let age = std::fs::metadata(&apache.zoo_cfg).ok().and_then(|it| it.modified().ok()?.elapsed().ok());
+    if age.zip(apache.process.and_then(Process::age)).is_some_and(|(file, process)| file < process) {
+        found.push(format!(
+            "{} has changed since Apache started. The changes will take effect.",
+            apache.zoo_cfg.display()
+        ));
+    }
+    found
+}
+
+fn differences(config: &Config, args: &AdoptArgs) -> Vec<String> {
+    let journal = &config.journal;
+    let notes = [
+        (
+            !is_same_directory(&journal.data_log_dir, &journal.data_dir) && args.data_log_dir.is_none(),
+            "Apache's log has a directory of its own. Give the journal one with --data-log-dir.",
+        ),
+        (
+            config.ensemble.is_some() && config.quorum.peer_networks.is_some(),
+            "Without TLS or SASL, members must call from the addresses of their server.N lines: `ringkeeper help network`.",
+        ),
+        (
+            config.http.admin.as_ref().is_some_and(|port| port.address.ip().is_loopback()),
+            "The AdminServer answers on this host only: `ringkeeper help http`.",
+        ),
+        (config.audit.is_on, "The audit log goes to ringkeeper.auditFile, whatever logback.xml says."),
+        (
+            true,
+            "There is no JMX, and the log goes to journald. What clients can notice: `ringkeeper help differences`.",
+        ),
+    ];
+    let notes = notes.into_iter().filter(|(applies, _)| *applies).map(|(_, note)| note.to_owned());
+    config.warnings.iter().map(ToString::to_string).chain(check::without_admin_port(config)).chain(notes).collect()
+}
+
+pub fn obstacles(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
+    let mut found: Vec<String> = apache.config.refusals.iter().map(ToString::to_string).collect();
+    found.extend_from_slice(&apache.flags.obstacles);
+    if !args.data_dir.join("imported").exists() {
+        found.extend(mismatch(apache));
+        found.extend(unread_flags(apache, args));
+    }
+    let (data, log) = (&apache.data_dir, &apache.log_dir);
+    match Holdings::of(data, log) {
+        Ok(Holdings { apache: true, .. }) => {}
+        Ok(_) => found.push(format!("{} has no data of Apache's; run this on the server's host", data.display())),
+        Err(error) => found.push(format!("{error}; run this as root")),
+    }
+    let theirs = [data, log, &apache.zoo_cfg.with_file_name("")];
+    for ours in [&args.config_dir, &args.data_dir].into_iter().chain(&args.data_log_dir) {
+        if theirs.iter().any(|theirs| theirs.starts_with(ours)) {
+            found.push(format!("{} holds Apache's files, which are to stay as they are; name another", ours.display()));
+        }
+    }
+    found
+}
+
+/// Where the configuration does not describe what runs.
+fn mismatch(apache: &Installation) -> Option<String> {
+    let port = client_port(&apache.config)?;
+    let owner = Process::listening_on(port);
+    let Some(process) = apache.process else {
+        let (pid, name) = owner.map(|it| (it.0, it.status("Name")))?;
+        return Some(format!("{port} belongs to process {pid} ({name}), which is no Apache server with a zoo.cfg"));
+    };
+    let what = if owner != Some(process) {
+        format!("listen on {port}")
+    } else {
+        process.log_folder().filter(|it| !is_same_file(it, &apache.log_dir.join("version-2")))?;
+        format!("write to {}", apache.log_dir.display())
+    };
+    Some(format!("Apache does not {what}: it is still starting, or its zoo.cfg has changed since"))
+}
+
+/// Without a process, the settings in Apache's unit and in Debian's files would be lost.
+fn unread_flags(apache: &Installation, args: &AdoptArgs) -> Option<String> {
+    if apache.launch.is_some() {
+        return None;
+    }
+    let [variables, command, files] =
+        ["Environment", "ExecStart", "EnvironmentFiles"].map(|it| units::property(&args.unit, it));
+    let debians = apache.zoo_cfg.with_file_name("environment");
+    let defaults = debians.exists().then_some(Path::new("/etc/default/zookeeper"));
+    let files = files.split_whitespace().map(Path::new).chain([&*debians]).chain(defaults);
+    let text = Vec::from_iter(files.flat_map(std::fs::read_to_string).chain([variables, command])).join("\n");
+    let read = jvm::flags(apache.zoo_cfg.parent(), &Machine).definitions;
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let names = lines.flat_map(|line| line.split("-D").skip(1)).filter_map(|rest| Some(rest.split_once('=')?.0));
+    let unread = names.filter(|name| is_setting(name) && read.iter().all(|it| it.key != *name));
+    let title = "Apache does not run. Start it, or copy these flags of its service to JVMFLAGS in java.env:";
+    listing(title, BTreeSet::from_iter(unread.map(|name| format!("-D{name}"))))
+}
+
+fn order(apache: &Installation) -> Vec<String> {
+    let steps: &[&str] = match apache.can_be_spared() {
+        false => &[
+            "`sh PLAN prepare` copies and checks the configuration. Apache goes on.",
+            "`sh PLAN stop`, then `sh PLAN start`. No voter can be spared, so clients wait meanwhile.",
+        ],
+        true => &[
+            "`sh PLAN prepare` on every member, each with its own plan. Apache goes on.",
+            "Under load: `sh PLAN move` on one member after the other, the leader last. Sessions stay.",
+            "Or stopped: `sh PLAN stop` on all members, then `sh PLAN start` on all.",
+        ],
+    };
+    let back = "`sh PLAN back` returns this host to Apache, with all that was written since.";
+    steps.iter().chain([&back]).map(|step| (*step).to_owned()).collect()
+}
+
+/// A certificate names the host as the other members know it, and seldom the loopback address.
+fn own_client_address(config: &Config) -> Option<String> {
+    let host = config.ensemble.as_ref().map(|ensemble| ensemble.own.addresses[0].host.clone());
+    let host = host.filter(|host| !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified()));
+    match (config.client.client_addr, config.client.secure.addr, host) {
+        (None, Some(secure), Some(host)) if secure.ip().is_unspecified() => {
+            Some(PeerAddress { host, port: secure.port() }.to_string())
+        }
+        (plain, secure, _) => plain.or(secure).map(|port| from_here(port).to_string()),
+    }
+}
+
+/// The variables that [`STEPS`] needs.
+fn variables(apache: &Installation, args: &AdoptArgs) -> String {
+    let path = |path: &Path| path.display().to_string();
+    let variables = [
+        ("apache_unit", args.unit.clone()),
+        ("apache_cfg", path(&apache.zoo_cfg)),
+        ("conf", path(&args.config_dir)),
+        ("data", path(&args.data_dir)),
+        ("journal", path(args.journal_dir())),
+        ("owner", args.owner.clone().unwrap_or_default()),
+        ("server", own_client_address(&apache.config).unwrap_or_default()),
+    ];
+    variables.map(|(name, value)| format!("{name}={}\n", quoted(&value))).concat()
+}

@@ -1,0 +1,122 @@
+//! Questions to whichever server has the client port.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, FromArgMatches};
+use ringkeeper_client::roll::Answer;
+use ringkeeper_client::{Client, ConnectArgs, Error, Options};
+use ringkeeper_config::Config;
+use ringkeeper_wire::base::{ErrorCode, Zxid};
+
+use super::installation::client_port;
+use super::process::Process;
+use crate::cli::health::{from_here, with_own_stores};
+
+const PATIENCE: Duration = Duration::from_secs(5);
+/// For a process to appear, and for a member to find a quorum that may not exist.
+const GRACE: Duration = Duration::from_secs(15);
+/// For a server to read its data and to synchronize.
+const START: Duration = Duration::from_secs(600);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Quorum {
+    Exists,
+    /// The other members may be stopped, and wait for this step to end.
+    MayBeMissing,
+}
+
+pub struct Probe<'a> {
+    config: &'a Config,
+    options: Options,
+}
+
+/// Whether `is_so` became true in time.
+pub fn within(limit: Duration, mut is_so: impl FnMut() -> bool) -> bool {
+    let began = Instant::now();
+    while !is_so() {
+        if began.elapsed() > limit {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    true
+}
+
+/// The options that the operator's variables give.
+fn operators_options(server: &str) -> Option<Options> {
+    let matches =
+        ConnectArgs::augment_args(clap::Command::new("")).try_get_matches_from(["", "--server", server]).ok()?;
+    ConnectArgs::from_arg_matches(&matches).ok()?.options().ok()
+}
+
+impl Probe<'_> {
+    /// A server that only speaks TLS is asked at `member` with the operator's stores, or else with its own.
+    pub fn new<'a>(config: &'a Config, member: &str) -> Result<Probe<'a>, String> {
+        let port = client_port(config).ok_or("the server has no client port")?;
+        let mut options = Options::new(&from_here(port).to_string())?;
+        if config.client.client_addr.is_none() {
+            match operators_options(member).filter(|it| it.tls.is_some()) {
+                Some(operators) => options = operators,
+                None => options.tls = with_own_stores(&config.client.secure.tls).ok().flatten(),
+            }
+        }
+        Ok(Probe { config, options: Options { login: None, connect_timeout: PATIENCE, ..options } })
+    }
+
+    pub fn ask(&self) -> Answer {
+        let server = &self.options.servers[0];
+        Answer::of(server, ringkeeper_client::ask(&self.options, server, "srvr"))
+    }
+
+    /// `None` if the server gives no clear answer.
+    pub fn requires_login(&self) -> Option<bool> {
+        (0..3).find_map(|_| match Client::connect(&self.options).and_then(|client| client.stat("/", false).wait()) {
+            Err(Error::Login(_) | Error::Refused(ErrorCode::SessionClosedRequireAuth)) => Some(true),
+            Ok(_) | Err(Error::Refused(_)) => Some(false),
+            Err(_) => None,
+        })
+    }
+
+    /// Waits until the process that `find` returns has the client port, and serves at `zxid` or later. Returns its mode.
+    /// `None`: it runs, and the operator has been told what could not be checked.
+    pub fn await_serving(
+        &self,
+        find: impl Fn() -> Option<Process>,
+        zxid: Option<Zxid>,
+        quorum: Quorum,
+    ) -> Result<Option<String>, String> {
+        within(GRACE, || find().is_some());
+        let process = find().ok_or("its process does not run")?;
+        let has_port = || client_port(self.config).and_then(Process::listening_on) == Some(process);
+        if !within(START, || process.has_ended() || has_port()) {
+            return Err("its process does not have the client port".to_owned());
+        }
+        let began = Instant::now();
+        let mut answer = Answer::NotServing;
+        let may_lack_quorum = quorum == Quorum::MayBeMissing && self.config.ensemble.is_some();
+        // Without a zxid, the server before this one has not answered either.
+        let may_reject_probe = self.config.client.client_addr.is_none() && zxid.is_none();
+        let is_decided = within(START, || {
+            answer = self.ask();
+            process.has_ended()
+                || match &answer {
+                    // The beginning of an epoch is no transaction.
+                    Answer::Serving { zxid: now, .. } => zxid.is_none_or(|it| *now >= it || it.counter() == 0),
+                    Answer::NotServing => may_lack_quorum && began.elapsed() > GRACE,
+                    Answer::Silent(_) => may_reject_probe && began.elapsed() > GRACE,
+                }
+        });
+        let why = match answer {
+            _ if process.has_ended() => return Err("its process has ended".to_owned()),
+            Answer::Serving { mode, .. } if is_decided => return Ok(Some(mode)),
+            Answer::Serving { zxid, .. } => format!("it stays at zxid {zxid}, behind the server that it replaces"),
+            Answer::NotServing => "it has no leader yet".to_owned(),
+            Answer::Silent(why) => why,
+        };
+        if !is_decided {
+            return Err(why);
+        }
+        println!("The server runs, but is not known to serve: {why}. Repeat this step to check again.");
+        Ok(None)
+    }
+}

@@ -1,0 +1,266 @@
+//! Apache's process and the owner of a port, as /proc shows them.
+
+use std::ffi::{OsStr, OsString};
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use ringkeeper_client::field;
+use ringkeeper_config::value_in;
+use ringkeeper_convert::files::apache_dir;
+use serde::{Deserialize, Serialize};
+
+const MAIN_CLASSES: [&str; 2] =
+    ["org.apache.zookeeper.server.quorum.QuorumPeerMain", "org.apache.zookeeper.server.ZooKeeperServerMain"];
+
+/// A running process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Process(pub i32);
+
+/// All that it takes to start an Apache server again. It has secrets.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Launch {
+    pub zoo_cfg: PathBuf,
+    /// The JVM's, from all sources. Later ones win.
+    pub flags: Vec<String>,
+    pub directory: PathBuf,
+    pub user: u32,
+    pub group: u32,
+    pub groups: Vec<String>,
+    pub descriptors: u64,
+    pub cpus: String,
+    program: PathBuf,
+    words: Vec<OsString>,
+    environment: Vec<OsString>,
+    output: PathBuf,
+}
+
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+impl Process {
+    pub fn all() -> impl Iterator<Item = Process> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Process))
+    }
+
+    /// The Apache server that was started with this file in this network. It may not listen yet.
+    pub fn apache_with(zoo_cfg: &Path) -> Option<(Process, Launch)> {
+        let here = Process::all().filter(|it| is_same_file(&it.path("ns/net"), "/proc/self/ns/net".as_ref()));
+        here.filter_map(|it| Some((it, it.launch()?)))
+            .find(|(it, launch)| is_same_file(&it.view(&launch.zoo_cfg), zoo_cfg))
+    }
+
+    pub fn listening_on(address: SocketAddr) -> Option<Process> {
+        let sockets = listeners(address);
+        Process::all()
+            .take_while(|_| !sockets.is_empty())
+            .find(|it| it.open_files().any(|file| sockets.contains(&file)))
+    }
+
+    pub fn path(self, name: &str) -> PathBuf {
+        format!("/proc/{}/{name}", self.0).into()
+    }
+
+    /// Where a path of this process leads. It may have other mounts.
+    fn view(self, path: &Path) -> PathBuf {
+        self.path("root").join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    pub fn text(self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    pub fn status(self, name: &str) -> String {
+        field(&self.text("status"), name).unwrap_or_default().to_owned()
+    }
+
+    /// A zombie has ended once it has no other thread.
+    pub fn has_ended(self) -> bool {
+        let state = self.status("State");
+        state.is_empty() || state.starts_with('Z') && self.status("Threads") == "1"
+    }
+
+    /// At least this long ago it started.
+    pub fn age(self) -> Option<Duration> {
+        const MS_PER_TICK: u64 = 10;
+        let ticks: u64 = self.text("stat").rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()?;
+        Duration::from_micros(ringkeeper_sys::clock::mono().0)
+            .checked_sub(Duration::from_millis((ticks + 1) * MS_PER_TICK))
+    }
+
+    fn open_files(self) -> impl Iterator<Item = PathBuf> {
+        fs::read_dir(self.path("fd")).into_iter().flatten().flatten().filter_map(|it| fs::read_link(it.path()).ok())
+    }
+
+    pub fn has_open(self, file: &Path) -> bool {
+        fs::read_dir(self.path("fd")).into_iter().flatten().flatten().any(|it| is_same_file(&it.path(), file))
+    }
+
+    /// The `version-2` folder of the transaction log that it has open.
+    pub fn log_folder(self) -> Option<PathBuf> {
+        let is_log = |file: &PathBuf| {
+            file.file_stem() == Some("log".as_ref()) && file.parent().is_some_and(|it| it.ends_with("version-2"))
+        };
+        Some(self.view(self.open_files().find(is_log)?.parent()?))
+    }
+
+    fn list(self, name: &str) -> Option<Vec<OsString>> {
+        let bytes = fs::read(self.path(name)).ok()?;
+        let items = bytes.split_inclusive(|byte| *byte == 0).map(|item| item.strip_suffix(b"\0").unwrap_or(item));
+        Some(items.map(|item| OsStr::from_bytes(item).into()).collect())
+    }
+
+    /// `None` if it is no Apache server with a zoo.cfg, or if this user may not read it.
+    pub fn launch(self) -> Option<Launch> {
+        // An upgrade of Java may have replaced the file.
+        let program = PathBuf::from(fs::read_link(self.path("exe")).ok()?.to_str()?.trim_end_matches(" (deleted)"));
+        if !program.ends_with("java") {
+            return None;
+        }
+        let words = self.list("cmdline")?;
+        let environment = self.list("environ")?;
+        let directory = fs::read_link(self.path("cwd")).ok()?;
+        let variable = |name: &str| {
+            let values = environment.iter().filter_map(|it| it.to_str()?.strip_prefix(name)?.strip_prefix('='));
+            Vec::from_iter(values.flat_map(split))
+        };
+        let own = words.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+        let line = [variable("JAVA_TOOL_OPTIONS"), variable("JDK_JAVA_OPTIONS"), own].concat();
+        let line = Vec::from_iter(line.into_iter().flat_map(|word| self.with_file(word, &directory)));
+        let [flags @ .., class, zoo_cfg] = &line[..] else { return None };
+        let effective = |name| self.status(name).split_whitespace().nth(1)?.parse().ok();
+        let limits = self.text("limits");
+        let descriptors = limits.lines().find_map(|it| it.strip_prefix("Max open files")?.split_whitespace().nth(1));
+        MAIN_CLASSES.contains(&&**class).then_some(Launch {
+            zoo_cfg: directory.join(zoo_cfg),
+            flags: [flags, &variable("_JAVA_OPTIONS")].concat(),
+            user: effective("Uid")?,
+            group: effective("Gid")?,
+            groups: self.status("Groups").split_whitespace().map(String::from).collect(),
+            descriptors: descriptors?.parse().ok()?,
+            cpus: self.status("Cpus_allowed_list"),
+            output: fs::read_link(self.path("fd/1")).ok().filter(|it| it.is_file()).unwrap_or("/dev/null".into()),
+            directory,
+            program,
+            words,
+            environment,
+        })
+    }
+
+    /// The flags in the file that `word` names. Any other word stays, and so does one whose file cannot be read.
+    fn with_file(self, word: String, directory: &Path) -> Vec<String> {
+        let text = flags_file(&word).and_then(|file| fs::read_to_string(self.view(&directory.join(file))).ok());
+        let Some(text) = text else { return vec![word] };
+        text.lines().filter(|line| !line.trim_start().starts_with('#')).flat_map(split).collect()
+    }
+}
+
+pub fn flags_file(word: &str) -> Option<&str> {
+    word.strip_prefix('@').or_else(|| word.strip_prefix("-XX:VMOptionsFile="))
+}
+
+/// Java splits at blanks outside quotes.
+fn split(text: &str) -> Vec<String> {
+    let mut words = vec![String::new()];
+    let mut quote = None;
+    for letter in text.chars() {
+        match (quote, letter) {
+            (None, '"' | '\'') => quote = Some(letter),
+            (None, _) if letter.is_ascii_whitespace() => words.push(String::new()),
+            _ if quote == Some(letter) => quote = None,
+            _ => words.last_mut().expect("never empty").push(letter),
+        }
+    }
+    words.retain(|word| !word.is_empty());
+    words
+}
+
+impl Launch {
+    /// Starts the server as it ran, apart from this terminal. Its variables and its output file are used only
+    /// after the change to its user.
+    pub fn start(&self) -> std::io::Result<()> {
+        let mut command = Command::new("prlimit");
+        command.args([&format!("--nofile={}", self.descriptors), "taskset", "-c", &self.cpus, "setpriv"]);
+        command.args([format!("--reuid={}", self.user), format!("--regid={}", self.group)]);
+        command.arg(if self.groups.is_empty() {
+            "--clear-groups".into()
+        } else {
+            format!("--groups={}", self.groups.join(","))
+        });
+        // The shell gets the variables on its input: other users can read a command line.
+        let mut script = Vec::new();
+        let join = |words: &[OsString]| {
+            shlex::bytes::try_join(words.iter().map(|word| word.as_bytes())).map_err(std::io::Error::other)
+        };
+        for variable in self.environment.chunks(1) {
+            script.extend([&b"command export "[..], &join(variable)?, b"\n"].concat());
+        }
+        let line = [&[self.program.clone().into()], &self.words[1..]].concat();
+        script.extend([&b"exec "[..], &join(&line)?, b" </dev/null 2>&1\n"].concat());
+        command.args(["sh", "-c", r#"[ ! -w "$0" ] || exec >>"$0"; exec env -i /bin/sh"#]).arg(&self.output);
+        command.current_dir(&self.directory).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = ringkeeper_sys::process::detach(&mut command).spawn()?;
+        std::io::Write::write_all(&mut child.stdin.take().expect("piped"), &script)
+    }
+}
+
+/// The listening sockets that take this address, as a process's descriptors name them.
+pub fn listeners(address: SocketAddr) -> Vec<PathBuf> {
+    let tables = ["tcp", "tcp6"].map(|it| fs::read_to_string(format!("/proc/net/{it}")).unwrap_or_default()).concat();
+    let overlaps =
+        |ip: IpAddr| ip.is_unspecified() || address.ip().is_unspecified() || ip == address.ip().to_canonical();
+    let all = tables.lines().filter_map(listener).filter(|(at, _)| at.port() == address.port() && overlaps(at.ip()));
+    all.map(|(_, inode)| format!("socket:[{inode}]").into()).collect()
+}
+
+fn listener(row: &str) -> Option<(SocketAddr, &str)> {
+    let [_, local, _, "0A", _, _, _, _, _, inode, ..] = Vec::from_iter(row.split_whitespace())[..] else { return None };
+    let (digits, port) = local.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..digits.len()).step_by(8) {
+        bytes.extend(u32::from_str_radix(digits.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    }
+    let ip = match <[u8; 4]>::try_from(bytes) {
+        Ok(short) => IpAddr::from(short),
+        Err(long) => IpAddr::from(<[u8; 16]>::try_from(long).ok()?).to_canonical(),
+    };
+    Some((SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?), inode))
+}
+
+/// A process that writes Apache's data in one of these directories. A server opens its log only at the first write, so
+/// its zoo.cfg counts too.
+pub fn user_of_data(directories: &[&Path]) -> Option<i32> {
+    let configured = |process: Process| {
+        let launch = process.launch()?;
+        let directory = value_in(&fs::read(process.view(&launch.zoo_cfg)).ok()?, "dataDir")?;
+        Some(apache_dir(&process.view(&launch.directory.join(directory.trim()))))
+    };
+    let is_source = |folder: PathBuf| directories.iter().any(|it| is_same_file(&apache_dir(it), &folder));
+    Process::all().find(|it| it.log_folder().into_iter().chain(configured(*it)).any(is_source)).map(|it| it.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quotes_join_words_and_a_backslash_is_a_letter() {
+        assert_eq!(split(r#" -Da="CN=x, O='y'"  -Db=c\d#e "#), ["-Da=CN=x, O='y'", r"-Db=c\d#e"]);
+    }
+
+    #[test]
+    fn a_port_leads_to_its_process_only_on_its_address() {
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let owner =
+            |ip: [u8; 4]| Process::listening_on((ip, socket.local_addr().unwrap().port()).into()).map(|it| it.0);
+        assert!(owner([127, 0, 0, 1]).is_some() && owner([0; 4]).is_some());
+        assert_eq!(owner([127, 9, 9, 9]), None);
+    }
+}

@@ -1,0 +1,85 @@
+//! What the steps remember, in a file beside ringkeeper's zoo.cfg. It has Apache's flags, so only root may read it.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::at;
+use super::host::write;
+use super::process::Launch;
+use super::units::ApacheUnit;
+
+const NAME: &str = "adopted.json";
+const FORMAT: u32 = 1;
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum Phase {
+    /// Apache's service is untouched.
+    #[default]
+    Apache,
+    /// Apache's data is the newest, and its unit may be replaced.
+    Stopping,
+    /// Apache has ended. ringkeeper has not run, so its directories hold at most an unfinished import.
+    Stopped,
+    /// ringkeeper's data is the newest.
+    Moved,
+    /// The export is complete. The old directories get this number as a suffix.
+    Exported(i64),
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Record {
+    format: u32,
+    pub phase: Phase,
+    pub launch: Option<Launch>,
+    pub unit: Option<ApacheUnit>,
+    /// The files as `prepare` has written them. The operator may have edited them since.
+    pub copy: BTreeMap<PathBuf, Vec<u8>>,
+    /// The last zxid that Apache has shown.
+    pub zxid: Option<i64>,
+    pub requires_login: bool,
+}
+
+impl Record {
+    pub fn load(folder: &Path) -> Result<Record, String> {
+        let path = folder.join(NAME);
+        let file = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Ok(Record { format: FORMAT, ..Record::default() });
+            }
+            opened => opened.map_err(at(&path))?,
+        };
+        // The server's user owns the folder, and must not choose what `back` runs.
+        if file.metadata().map_err(at(&path))?.uid() != rustix::process::geteuid().as_raw() {
+            return Err(at(&path)("it must belong to root"));
+        }
+        let record = serde_json::from_reader(BufReader::new(file)).ok().filter(|it: &Record| it.format == FORMAT);
+        record.ok_or_else(|| at(&path)("it is damaged, or of a later release"))
+    }
+
+    pub fn save(&self, folder: &Path) -> Result<(), String> {
+        let path = folder.join(NAME);
+        write(&path, &serde_json::to_vec(self).map_err(at(&path))?, 0o600)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_of_format_1_opens() {
+        let text = r#"{"format":1,"phase":{"Exported":7},"copy":{"/c":[65]},"zxid":9,"requires_login":true,
+            "unit":{"name":"zk.service","ran_apache":true,"limits":["MemoryMax=1024"]},
+            "launch":{"zoo_cfg":"/z","flags":["-Da=b"],"directory":"/","user":1,"group":2,"groups":["3"],"descriptors":4,
+            "cpus":"0","program":"/java","words":[{"Unix":[106]}],"environment":[],"output":"/dev/null"}}"#;
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join(NAME), text).unwrap();
+        let read = serde_json::to_value(Record::load(folder.path()).unwrap()).unwrap();
+        assert_eq!(read, text.parse::<serde_json::Value>().unwrap());
+    }
+}

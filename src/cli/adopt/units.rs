@@ -1,0 +1,226 @@
+//! systemd's side of a migration. All changes are drop-in files.
+//!
+//! Apache's unit stays, as a *stand-in* that runs nothing and requires ringkeeper. So no unit that depends on it is
+//! edited or stopped. Where systemd is not the running init, `systemctl` is some replacement, and is only asked to
+//! enable and disable.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use serde::{Deserialize, Serialize};
+
+use super::host::{output, remove, write};
+use super::process::{Launch, Process};
+use super::{AdoptArgs, at};
+
+pub const CONFIG_DIR: &str = "/etc/ringkeeper";
+pub const OURS: &str = "ringkeeper";
+const DESCRIPTORS: u64 = 1 << 20;
+
+/// The operator's own drop-ins come later, and win.
+const SETTINGS: &str = "/etc/systemd/system/ringkeeper.service.d/10-adopted.conf";
+const HOLD: &str = "/etc/systemd/system/ringkeeper.service.d/zz-adopting.conf";
+
+const WITHOUT_COMMANDS: &str = "[Service]\nType=oneshot\nRestart=no\nRestartForceExitStatus=\nWatchdogSec=0\nPIDFile=\n\
+    ExecCondition=\nExecStartPre=\nExecStart=\nExecStartPost=\nExecReload=\nExecStop=\nExecStopPost=\n";
+
+/// A job with this option reaches no other unit.
+pub const ALONE: &str = "--job-mode=ignore-dependencies";
+
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub fn systemctl(words: &[&str]) -> Result<String, String> {
+    output(Command::new("systemctl").args(words))
+        .map_err(|why| format!("`systemctl {}` failed: {why}", words.join(" ")))
+}
+
+pub fn property(unit: &str, name: &str) -> String {
+    has_systemd().then(|| systemctl(&["show", "--value", "-p", name, "--", unit]).ok()).flatten().unwrap_or_default()
+}
+
+/// Writes a unit's file, or removes it, and has systemd read it.
+fn set(file: impl AsRef<Path>, text: Option<&str>) -> Result<(), String> {
+    if !has_systemd() {
+        return Ok(());
+    }
+    let file = file.as_ref();
+    let folder = file.parent().expect("an absolute path");
+    if let Some(text) = text {
+        fs::create_dir_all(folder).map_err(at(folder))?;
+        write(file, format!("# Written by `ringkeeper adopt`. The step `back` removes it.\n{text}").as_bytes(), 0o644)?;
+    } else {
+        remove(file)?;
+        let _ = fs::remove_dir(folder);
+    }
+    systemctl(&["daemon-reload"]).map(drop)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ApacheUnit {
+    pub name: String,
+    /// False if Apache was started by hand, beside this unit.
+    pub ran_apache: bool,
+    /// Lines for ringkeeper's unit.
+    pub limits: Vec<String>,
+}
+
+/// The control group of a process, as systemd keeps it.
+fn group_of(process: Process) -> Option<String> {
+    let text = process.text("cgroup");
+    ["name=systemd:", "0::"].iter().find_map(|it| text.lines().find_map(|line| Some(line.split_once(it)?.1.to_owned())))
+}
+
+/// The service in which a process runs. That may be cron's or a supervisor's.
+pub fn service_of(process: Process) -> Option<String> {
+    group_of(process)?.split('/').find(|name| name.ends_with(".service")).filter(|_| has_systemd()).map(String::from)
+}
+
+/// Whether the service's main process is this one, or a shell that runs nothing else.
+fn is_only_for(process: Process, service: &str) -> bool {
+    let main = Process(property(service, "MainPID").parse().unwrap_or(0));
+    let is_shell = fs::read_link(main.path("exe")).is_ok_and(|program| program.to_string_lossy().ends_with("sh"));
+    let group = group_of(process);
+    main == process || is_shell && Process::all().filter(|it| group_of(*it) == group).count() == 2
+}
+
+impl ApacheUnit {
+    /// The unit of the process. Failing that, the `named` one, unless it runs another server.
+    pub fn find(process: Option<Process>, named: &str) -> Option<ApacheUnit> {
+        let named = property(named, "Id");
+        let own = process.and_then(|it| service_of(it).filter(|service| *service == named || is_only_for(it, service)));
+        let ran_apache = own.is_some() || process.is_none();
+        let is_idle = |unit: &String| {
+            property(unit, "LoadState") == "loaded" && Process::all().all(|it| service_of(it).as_ref() != Some(unit))
+        };
+        let name = own.or(Some(named).filter(is_idle))?;
+        let mut limits = Vec::new();
+        for key in ["MemoryMax", "AllowedCPUs", "IPAddressAllow", "IPAddressDeny"].iter().filter(|_| ran_apache) {
+            let value = property(&name, key);
+            limits.extend((!["", "infinity"].contains(&&*value)).then(|| format!("{key}={value}")));
+        }
+        limits.extend(cpu_quota(&name).map(|percent| format!("CPUQuota={percent}%")));
+        Some(ApacheUnit { name, ran_apache, limits })
+    }
+
+    pub fn dependents(&self) -> Vec<String> {
+        let lists =
+            ["RequiredBy", "RequisiteOf", "BoundBy", "WantedBy", "ConsistsOf"].map(|it| property(&self.name, it));
+        let names = lists.iter().flat_map(|it| it.split_whitespace()).filter(|it| !it.ends_with(".target"));
+        Vec::from_iter(std::collections::BTreeSet::from_iter(names.map(String::from)))
+    }
+
+    fn drop_in(&self) -> PathBuf {
+        format!("/etc/systemd/system/{}.d/zz-ringkeeper.conf", self.name).into()
+    }
+
+    /// Ends the unit's processes. A restart, unlike a stop, also spares the units that are bound to it.
+    pub fn become_stand_in(&self) -> Result<(), String> {
+        let text = format!(
+            "[Unit]\nDescription=Stand-in for Apache ZooKeeper, which ringkeeper has replaced\n\
+             Requires={OURS}.service\nAfter={OURS}.service\nConditionPathExists=\nAssertPathExists=\nStartLimitIntervalSec=0\n\n\
+             {WITHOUT_COMMANDS}ExecStart=/bin/true\nRemainAfterExit=yes\nKillMode=control-group\nSuccessExitStatus=143\n\
+             User=\nGroup=\nEnvironmentFile=\nWorkingDirectory=/\n"
+        );
+        set(self.drop_in(), Some(&text))?;
+        systemctl(&["restart", ALONE, &self.name]).map(drop)
+    }
+
+    /// Removes the stand-in, and starts nothing.
+    pub fn restore(&self) -> Result<(), String> {
+        if !self.ran_apache && self.drop_in().exists() {
+            systemctl(&["stop", ALONE, &self.name])?;
+        }
+        set(self.drop_in(), None)
+    }
+}
+
+fn cpu_quota(unit: &str) -> Option<u64> {
+    let group = Some(property(unit, "ControlGroup")).filter(|it| !it.is_empty())?;
+    let text = fs::read_to_string(format!("/sys/fs/cgroup{group}/cpu.max")).ok()?;
+    let (quota, period) = text.trim().split_once(' ')?;
+    Some((quota.parse::<u64>().ok()? * 100).div_ceil(period.parse().ok()?))
+}
+
+/// The lines that give ringkeeper's unit the limits of Apache's unit and process.
+pub fn limits(unit: Option<&ApacheUnit>, launch: Option<&Launch>) -> Vec<String> {
+    let mut lines = unit.map(|it| it.limits.clone()).unwrap_or_default();
+    if let Some(Launch { descriptors, cpus, .. }) = launch {
+        lines.extend((*descriptors > DESCRIPTORS).then(|| format!("LimitNOFILE={descriptors}")));
+        lines.extend((*cpus != Process(1).status("Cpus_allowed_list")).then(|| format!("CPUAffinity={cpus}")));
+    }
+    lines
+}
+
+/// A path as one word of a unit's file.
+fn word(path: &Path) -> String {
+    format!("{:?}", path.to_string_lossy()).replace('%', "%%")
+}
+
+/// The line that runs a subcommand of the unit's binary on the adopted zoo.cfg.
+fn exec_start(subcommand: &str, args: &AdoptArgs) -> Result<String, String> {
+    let line = property(OURS, "ExecStart");
+    let program = line.split([' ', '=']).find(|it| it.ends_with("/ringkeeper"));
+    let program = program.ok_or("no unit ringkeeper.service runs ringkeeper: install the package")?;
+    Ok(format!("ExecStart={program} {subcommand} {}\n", word(&args.config_dir.join("zoo.cfg")).replace('$', "$$")))
+}
+
+/// Gives ringkeeper's unit its directories, and these lines.
+pub fn configure(args: &AdoptArgs, lines: &[String]) -> Result<(), String> {
+    let folders = [&args.config_dir, &args.data_dir, args.journal_dir()].map(word).join(" ");
+    let mut text = format!("[Unit]\nRequiresMountsFor={folders}\n\n[Service]\nReadWritePaths={folders}\n");
+    if args.config_dir != Path::new(CONFIG_DIR) {
+        text += &format!("ExecStart=\n{}", exec_start("serve", args)?);
+    }
+    set(SETTINGS, Some(&(text + &lines.join("\n") + "\n")))
+}
+
+/// Runs `check-config` in a copy of ringkeeper's unit. Errors: its report.
+pub fn check_in_sandbox(args: &AdoptArgs) -> Result<(), String> {
+    const NAME: &str = "ringkeeper-check.service";
+    const REPORT: &str = "/run/ringkeeper-check.txt";
+    let unit = Path::new("/run/systemd/system").join(NAME);
+    let drop_in = unit.with_extension("service.d").join("zz-check.conf");
+    let text = format!(
+        "[Unit]\nConditionPathExists=\n{WITHOUT_COMMANDS}{}StandardOutput=file:{REPORT}\nStandardError=inherit\n",
+        exec_start("check-config", args)?
+    );
+    write(REPORT.as_ref(), b"", 0o600)?;
+    write(&unit, systemctl(&["cat", OURS])?.as_bytes(), 0o600)?;
+    set(&drop_in, Some(&text))?;
+    let checked = systemctl(&["restart", ALONE, NAME]);
+    let report = fs::read_to_string(REPORT).unwrap_or_default();
+    let _ = systemctl(&["reset-failed", NAME]);
+    remove(REPORT.as_ref())?;
+    remove(&unit)?;
+    set(&drop_in, None)?;
+    checked.map(drop).map_err(|why| if report.is_empty() { format!("ringkeeper: {why}") } else { report })
+}
+
+/// Stops ringkeeper, and keeps any dependency or reboot from starting it.
+pub fn hold() -> Result<(), String> {
+    set(HOLD, Some("# The step `start` removes it too.\n[Unit]\nConditionPathExists=!/\n"))?;
+    if has_systemd() {
+        systemctl(&["stop", ALONE, OURS])?;
+        systemctl(&["disable", "--no-reload", OURS]).map(drop)
+    } else {
+        disable_if_active(OURS)
+    }
+}
+
+pub fn disable_if_active(unit: &str) -> Result<(), String> {
+    match systemctl(&["is-active", "--quiet", unit]) {
+        Ok(_) => systemctl(&["disable", "--now", unit]).map(drop),
+        Err(_) => Ok(()),
+    }
+}
+
+pub fn release() -> Result<(), String> {
+    set(HOLD, None)
+}
+
+pub fn remove_our_drop_ins() -> Result<(), String> {
+    set(SETTINGS, None).and_then(|()| release())
+}
