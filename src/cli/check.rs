@@ -155,11 +155,13 @@ impl Findings {
                 }
                 Ok(()) => {}
                 // The server may have other rights, and systemd makes its directory for it.
-                Err(why) => self.warnings.push(format!("{key}: this user cannot write to {name}: {why}")),
+                Err(why) => self.warnings.push(format!("{key}: {CANNOT_WRITE} {name}: {why}")),
             }
         }
     }
 }
+
+pub const CANNOT_WRITE: &str = "this user cannot write to";
 
 pub fn without_admin_port(config: &Config) -> Option<String> {
     let cost = "`undo`, `history`, `backup` and the console cannot reach this server";

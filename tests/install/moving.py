@@ -6,10 +6,10 @@ from functools import partial
 import manual
 from clients import connected, writing
 from common import expect, named, until
-from hosts import LAYOUTS, PASSWORD, Host, debians_package, kafkas_with_flags_in_the_unit
+from hosts import JAAS, LAYOUTS, MAIN, PASSWORD, QUICK, WITH_LOGIN, Host, debians_package, kafkas_with_flags_in_the_unit
 
 LOGIN = {"sasl_options": {"mechanism": "DIGEST-MD5", "username": "app", "password": PASSWORD}}
-UNIT_FILES = "find /etc/systemd/system | sort"
+UNIT_FILES = "find /etc/systemd/system ! -name ringkeeper.service.d ! -name zz-adopting.conf | sort"
 BROKERS = "systemctl show -p MainPID -p ActiveState broker bound-broker"
 
 
@@ -75,6 +75,32 @@ def steps_that_must_refuse():
         write(host, "ringkeeper", 3)
 
 
+def a_host_that_changes_between_the_steps():
+    with Host(4) as host:
+        host.put("/opt/zk/jaas.conf", JAAS)
+        host.configure("/opt/zk/zoo.cfg", "/tmp/zk", "kafka", "")
+        command = f'java {QUICK} $KAFKA_OPTS -cp "/opt/jars/*" {MAIN} {host.zoo_cfg} | tee /tmp/log'
+        host.enable("zk", f"User=kafka\nStateDirectory=kafka\nRestart=always\nExecStart=/bin/sh -c '{command}'")
+        host.server()
+        adopt = f"ringkeeper adopt {host.zoo_cfg} --data-dir /home/rk/data"
+        refuses(host, adopt, "--unit zk.service")
+        host.run(f"{adopt} --unit zk --data-log-dir /var/journal >plan; sh plan prepare; systemctl stop zk")
+        host.put("/etc/systemd/system/zk.service.d/login.conf", f'[Service]\nEnvironment="KAFKA_OPTS={WITH_LOGIN.format("/opt/zk/jaas.conf")}"\n')
+        refuses(host, "systemctl daemon-reload; sh plan stop", "-Dzookeeper.sessionRequireClientSASLAuth")
+        host.run("systemctl start zk")
+        write(host, "Apache", 0)
+        host.run("sh plan prepare; sh plan stop; sh plan start; [ $(stat -c %U /var/lib/kafka) = kafka ]")
+        refuses(host, f"{adopt} | sh -s back", "--data-log-dir")
+        refuses(host, "mv /etc/systemd/system/zk.service .; systemctl daemon-reload; sh plan back", "zk.service is missing")
+        write(host, "ringkeeper", 1)
+        start_brokers(host, "ringkeeper")
+        said = host.run("mv zk.service /etc/systemd/system; systemctl daemon-reload; rm -r /tmp/zk; sh plan back")
+        expect("broker.service still depends" in said, said)
+        write(host, "Apache", 2)
+        host.run("systemctl stop zk; systemctl restart broker")
+        expect(not host.succeeds("systemctl is-active ringkeeper"), "ringkeeper serves an empty tree")
+
+
 @contextlib.contextmanager
 def three_hosts(layouts, settings):
     """The leader is the last."""
@@ -112,4 +138,4 @@ def back_without_a_quorum(apache, other, last):
 
 def checks():
     alone = [(name, partial(there_and_back, layout)) for name, layout in named(*LAYOUTS)]
-    return alone + named(steps_that_must_refuse, an_ensemble_under_load)
+    return alone + named(steps_that_must_refuse, a_host_that_changes_between_the_steps, an_ensemble_under_load)

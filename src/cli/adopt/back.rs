@@ -4,11 +4,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
+use ringkeeper_config::{Config, Request};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::Zxid;
 
-use super::host::{FENCE, Host, finish_folder, give_like, new_suffix, remove, set_aside, with_suffix};
+use super::host::{FENCE, Host, finish_folder, give_like, new_suffix, remove, set_aside, with_suffix, write};
 use super::probe::{Probe, Quorum};
 use super::record::Phase;
 use super::units::{self, ALONE, OURS, systemctl};
@@ -34,7 +35,10 @@ pub fn back(host: &mut Host) -> Outcome {
     }
     remove(&host.fence())?;
     start_apache(host)?;
-    units::remove_our_drop_ins()?;
+    units::retire(&host.our_folders()[0])?;
+    for unit in units::dependents(OURS) {
+        println!("{unit} still depends on {OURS}.service: name Apache's unit there.");
+    }
     let mode = Probe::new(&host.apache.config, &host.args.member)?
         .await_serving(|| host.apaches_process(), host.record.zxid.map(Zxid), quorum)
         .map_err(|why| format!("Apache has its data, but does not serve: {why}. See its log"))?;
@@ -55,11 +59,43 @@ pub fn has_written_since(host: &Host, time: SystemTime) -> bool {
 /// Errors: both servers have data that the other lacks.
 pub fn refuse_newer_data(host: &Host) -> Result<(), String> {
     let imported = fs::metadata(host.marker()).and_then(|it| it.modified()).map_err(at(&host.marker()))?;
-    if has_written_since(host, imported) || host.apaches_process().is_some() {
+    if has_written_since(host, imported) {
         let [ours, _] = host.our_folders();
         return Err(format!("Apache has run since the import. To keep its data, move {} away", ours.display()));
     }
-    Ok(())
+    match host.apaches_process() {
+        Some(process) => {
+            Err(format!("Apache has been started, as process {}. Stop it, and repeat this step", process.0))
+        }
+        None => Ok(()),
+    }
+}
+
+/// All that can be checked while ringkeeper serves.
+fn check_before_stop(host: &Host) -> Result<(), String> {
+    refuse_newer_data(host)?;
+    // A zoo.cfg that ringkeeper refuses may be the reason for going back.
+    if let Ok(config) = Config::inspect(&Request::file(&host.zoo_cfg())) {
+        host.check_directories(&config)?;
+    }
+    match host.record.unit.as_ref().filter(|it| it.ran_apache && !units::is_loaded(&it.name)) {
+        Some(unit) => Err(format!("Apache's unit {} is missing or masked: bring it back first", unit.name)),
+        None => restore_data_dir(host),
+    }
+}
+
+/// A dataDir below /tmp, as Kafka ships it, may have been emptied since the move.
+fn restore_data_dir(host: &Host) -> Result<(), String> {
+    let folder = &host.apache.data_dir;
+    if !folder.exists() {
+        fs::create_dir_all(folder).map_err(at(folder))?;
+        let (user, group) = host.record.launch.as_ref().map(|it| (it.user, it.group)).unzip();
+        std::os::unix::fs::chown(folder, user, group).map_err(at(folder))?;
+    }
+    match fs::read(host.args.data_dir.join("myid")) {
+        Ok(id) if folder.join("myid").symlink_metadata().is_err() => write(&folder.join("myid"), &id, 0o644),
+        _ => Ok(()),
+    }
 }
 
 fn export_folder(host: &Host) -> PathBuf {
@@ -68,7 +104,7 @@ fn export_folder(host: &Host) -> PathBuf {
 
 /// Stops ringkeeper, and writes its data beside Apache's.
 fn export(host: &mut Host) -> Outcome<Quorum> {
-    refuse_newer_data(host)?;
+    check_before_stop(host)?;
     let mut quorum = Quorum::MayBeMissing;
     if host.apache.can_be_spared() && host.our_process().is_some() {
         let advice = format!("To go back regardless of the quorum, first run: systemctl stop {ALONE} {OURS}");
@@ -125,7 +161,11 @@ fn start_apache(host: &Host) -> Result<(), String> {
         return Ok(());
     }
     match (&host.record.unit, &host.record.launch) {
-        (Some(unit), _) if unit.ran_apache => {
+        (Some(unit), launch) if unit.ran_apache => {
+            // No step has seen it run: the plan of an earlier release may have disabled it.
+            if launch.is_none() {
+                systemctl(&["enable", &unit.name])?;
+            }
             let _ = systemctl(&["reset-failed", &unit.name]);
             systemctl(&["restart", ALONE, &unit.name]).map(drop)
         }

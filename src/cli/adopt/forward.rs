@@ -27,20 +27,22 @@ pub fn prepare(host: &mut Host) -> Outcome {
         return Err("this host has moved, and its configuration stays as it is".to_owned().into());
     }
     refuse_foreign_data(host)?;
-    plan::refuse(&plan::obstacles(&host.apache, &host.args))?;
+    plan::refuse(&plan::obstacles(&host.apache, &host.args, &host.record))?;
     let copy = host.apache.copy(&host.args)?;
     output(Command::new("install").args(["-d", "-m750"]).args(folders(host)))?;
     // The operator's edits stay, unless Apache's own file has changed.
     for (file, bytes) in
         copy.iter().filter(|(file, bytes)| !file.exists() || host.record.copy.get(*file) != Some(bytes))
     {
+        if let Some((edited, _)) = std::fs::read(file).ok().zip(host.record.copy.get(file)).filter(|it| it.0 != *it.1) {
+            let aside = std::path::PathBuf::from(format!("{}.edited", file.display()));
+            write(&aside, &edited, 0o600)?;
+            eprintln!("{} is written anew. Your edits are in {}.", file.display(), aside.display());
+        }
         write(file, bytes, 0o640)?;
     }
     host.record.copy = copy;
     observe(host)?;
-    if host.apache.launch.is_none() {
-        eprintln!("{}", plan::NOT_CHECKED);
-    }
     check(host)
 }
 
@@ -58,6 +60,9 @@ fn refuse_foreign_data(host: &Host) -> Result<(), String> {
 /// Records how Apache runs and what it answers.
 fn observe(host: &mut Host) -> Result<(), String> {
     let Host { apache, record, args, .. } = host;
+    if let Some(warning) = plan::not_checked(apache, record) {
+        eprintln!("{warning}");
+    }
     if record.phase == Phase::Apache && (apache.process.is_some() || apache.launch.is_none()) {
         record.launch = apache.launch.clone();
         record.unit = ApacheUnit::find(apache.process, &args.unit);
@@ -87,7 +92,11 @@ fn check(host: &Host) -> Outcome {
             let lines = format!(
                 "User={user}\nGroup={group}\nSupplementaryGroups={OURS} {groups}\nProtectHome=read-only\nRemoveIPC=no"
             );
-            (format!("{user}:{group}"), lines, " It runs as Apache's user, who alone can read some of its files.")
+            let remark = match user {
+                0 => " It runs as root, like Apache: only root can read some of its files. `--owner ringkeeper` names them.",
+                _ => " It runs as Apache's user, who alone can read some of its files.",
+            };
+            (format!("{user}:{group}"), lines, remark)
         }));
     }
     let zoo_cfg = host.zoo_cfg();
@@ -123,11 +132,7 @@ fn our_config(host: &Host) -> Result<Config, String> {
             "it lets anonymous clients in, and Apache refuses them; add sessionRequireClientSASLAuth=true",
         ));
     }
-    if config.journal.data_dir != host.args.data_dir || config.journal.data_log_dir != host.args.journal_dir() {
-        return Err(at(&zoo_cfg)(
-            "its directories are not the plan's; give them to `adopt` as --data-dir and --data-log-dir",
-        ));
-    }
+    host.check_directories(&config)?;
     Ok(config)
 }
 
@@ -137,7 +142,7 @@ fn check_before_stop(host: &mut Host) -> Outcome {
         return Err("run the step prepare first".to_owned().into());
     }
     refuse_foreign_data(host)?;
-    plan::refuse(&plan::obstacles(&host.apache, &host.args))?;
+    plan::refuse(&plan::obstacles(&host.apache, &host.args, &host.record))?;
     if host.apache.copy(&host.args)? != host.record.copy {
         return Err("Apache's configuration or flags have changed: run the step prepare again".to_owned().into());
     }
@@ -181,7 +186,7 @@ fn stop_apache(host: &mut Host) -> Outcome {
     }
     units::hold()?;
     let process = host.apaches_process();
-    match &host.record.unit {
+    match host.record.unit.as_ref().filter(|it| units::is_loaded(&it.name)) {
         Some(unit) => unit.become_stand_in()?,
         None if units::has_systemd() => {}
         None => units::disable_if_active(&host.args.unit)?,

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use ringkeeper_config::Config;
 use ringkeeper_sys::durable::{self, Draft};
 
 use super::installation::Installation;
@@ -57,6 +58,15 @@ impl Host {
 
     pub fn zoo_cfg(&self) -> PathBuf {
         self.args.config_dir.join("zoo.cfg")
+    }
+
+    pub fn check_directories(&self, Config { journal, .. }: &Config) -> Result<(), String> {
+        if journal.data_dir == self.args.data_dir && journal.data_log_dir == self.args.journal_dir() {
+            return Ok(());
+        }
+        Err(at(&self.zoo_cfg())(
+            "its directories are not the plan's; give them to `adopt` as --data-dir and --data-log-dir",
+        ))
     }
 
     /// ringkeeper's snapshots and its journal. They may be one folder.

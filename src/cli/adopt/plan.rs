@@ -12,14 +12,17 @@ use ringkeeper_wire::base::PeerAddress;
 use super::flags::is_setting;
 use super::installation::{Installation, client_port};
 use super::process::{Process, is_same_file};
-use super::record::Record;
+use super::record::{Phase, Record};
 use super::units::{self, ApacheUnit};
 use super::{AdoptArgs, Outcome, quoted};
 use crate::cli::check::{self, Findings};
 use crate::cli::health::from_here;
 
-pub const NOT_CHECKED: &str = "No running Apache was found. So its flags, user, limits and unit could not be checked, nor whether it\n\
+const NOT_CHECKED: &str = "No running Apache was found. So its flags, user, limits and unit could not be checked, nor whether it\n\
     requires a login. Only zoo.cfg, java.env and zookeeper-env.sh count. If you can, start Apache and repeat this as root.";
+
+const NOT_CHECKED_AGAIN: &str = "No running Apache was found. So its flags, user and limits are taken as an earlier step saw them, and could\n\
+    not be checked, nor whether it requires a login. If they may have changed, start Apache and repeat this.";
 
 const STEPS: &str = r#"case ${1:-} in
 prepare | move | stop | start | back) ;;
@@ -31,13 +34,17 @@ exec ringkeeper adopt "$apache_cfg" --unit="$apache_unit" --config-dir="$conf" -
 
 /// Prints the findings, and the script if there can be one. Errors: what stands in the way.
 pub fn print(args: &AdoptArgs) -> Outcome {
-    let last_seen = Record::load(&args.config_dir).ok().and_then(|record| record.launch);
+    let record = Record::load(&args.config_dir).unwrap_or_default();
+    let last_seen = record.launch.clone();
     let apache = Installation::find(&args.apache, last_seen.filter(|it| is_same_file(&it.zoo_cfg, &args.apache)))?;
     let found = Findings::of(&apache.config, &check::topology()?);
-    let obstacles = [found.errors, obstacles(&apache, args)].concat();
+    let obstacles = [found.errors, obstacles(&apache, args, &record)].concat();
     println!("#!/bin/sh\n# From Apache ZooKeeper to ringkeeper, on this host.");
     chapter("Works as it is", &[working(&apache.config), carried_over(&apache, args)].concat());
-    chapter("Differs", &[found.warnings, left_behind(&apache, args), differences(&apache.config, args)].concat());
+    chapter(
+        "Differs",
+        &[found.warnings, left_behind(&apache, args, &record), differences(&apache.config, args)].concat(),
+    );
     if !obstacles.is_empty() {
         chapter("Stands in the way", &obstacles);
         println!("exit 1");
@@ -103,17 +110,27 @@ fn carried_over(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
     found.extend(listing("The limits", units::limits(unit.as_ref(), apache.launch.as_ref())));
     found.extend(listing(
         "These units keep running, and will depend on ringkeeper:",
-        unit.iter().flat_map(|it| it.dependents()),
+        unit.iter().flat_map(|it| units::dependents(&it.name)),
     ));
     found
 }
 
-/// What the running process has and ringkeeper will lack, and where the files differ from the process.
-fn left_behind(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
-    if apache.launch.is_none() {
-        return vec![NOT_CHECKED.to_owned()];
+/// A warning, unless Apache runs or a step has seen its last process.
+pub fn not_checked(apache: &Installation, record: &Record) -> Option<&'static str> {
+    match (apache.process, &apache.launch, record.phase) {
+        (None, None, _) => Some(NOT_CHECKED),
+        (None, Some(_), Phase::Apache) => Some(NOT_CHECKED_AGAIN),
+        _ => None,
     }
-    let mut found = apache.flags.losses.clone();
+}
+
+/// What the running process has and ringkeeper will lack, and where the files differ from the process.
+fn left_behind(apache: &Installation, args: &AdoptArgs, record: &Record) -> Vec<String> {
+    let mut found = Vec::from_iter(not_checked(apache, record).map(String::from));
+    if apache.launch.is_none() {
+        return found;
+    }
+    found.extend_from_slice(&apache.flags.losses);
     found.extend(listing("These flags have no effect here:", apache.flags.without_effect.clone()));
     let written = jvm::flags(apache.zoo_cfg.parent(), &Machine).definitions.into_iter().map(|it| it.key);
     let unused = written.filter(|name| is_setting(name) && !apache.flags.definitions.contains_key(name));
@@ -159,12 +176,16 @@ fn differences(config: &Config, args: &AdoptArgs) -> Vec<String> {
     config.warnings.iter().map(ToString::to_string).chain(check::without_admin_port(config)).chain(notes).collect()
 }
 
-pub fn obstacles(apache: &Installation, args: &AdoptArgs) -> Vec<String> {
+pub fn obstacles(apache: &Installation, args: &AdoptArgs, record: &Record) -> Vec<String> {
     let mut found: Vec<String> = apache.config.refusals.iter().map(ToString::to_string).collect();
     found.extend_from_slice(&apache.flags.obstacles);
     if !args.data_dir.join("imported").exists() {
         found.extend(mismatch(apache));
-        found.extend(unread_flags(apache, args));
+        let unit = record.unit.as_ref().map_or(&args.unit, |it| &it.name);
+        found.extend(not_checked(apache, record).and_then(|_| unread_flags(apache, unit)));
+        found.extend(apache.process.and_then(|it| units::doubtful_service(it, &args.unit)).map(|unit| {
+            format!("Apache runs in {unit} beside other programs. If all of them may end, give --unit {unit}; else start Apache apart from them")
+        }));
     }
     let (data, log) = (&apache.data_dir, &apache.log_dir);
     match Holdings::of(data, log) {
@@ -199,22 +220,38 @@ fn mismatch(apache: &Installation) -> Option<String> {
 }
 
 /// Without a process, the settings in Apache's unit and in Debian's files would be lost.
-fn unread_flags(apache: &Installation, args: &AdoptArgs) -> Option<String> {
-    if apache.launch.is_some() {
-        return None;
-    }
+fn unread_flags(apache: &Installation, unit: &str) -> Option<String> {
     let [variables, command, files] =
-        ["Environment", "ExecStart", "EnvironmentFiles"].map(|it| units::property(&args.unit, it));
+        ["Environment", "ExecStart", "EnvironmentFiles"].map(|it| units::property(unit, it));
     let debians = apache.zoo_cfg.with_file_name("environment");
     let defaults = debians.exists().then_some(Path::new("/etc/default/zookeeper"));
     let files = files.split_whitespace().map(Path::new).chain([&*debians]).chain(defaults);
     let text = Vec::from_iter(files.flat_map(std::fs::read_to_string).chain([variables, command])).join("\n");
     let read = jvm::flags(apache.zoo_cfg.parent(), &Machine).definitions;
     let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
-    let names = lines.flat_map(|line| line.split("-D").skip(1)).filter_map(|rest| Some(rest.split_once('=')?.0));
-    let unread = names.filter(|name| is_setting(name) && read.iter().all(|it| it.key != *name));
-    let title = "Apache does not run. Start it, or copy these flags of its service to JVMFLAGS in java.env:";
-    listing(title, BTreeSet::from_iter(unread.map(|name| format!("-D{name}"))))
+    let flags = lines.flat_map(|line| line.split("-D").skip(1)).filter_map(|rest| rest.split_once('='));
+    let (title, unread) = if apache.launch.is_some() {
+        // Other values may have variables in them.
+        let is_seen = |(name, rest): &(&str, &str)| {
+            apache
+                .flags
+                .definitions
+                .get(*name)
+                .is_some_and(|seen| !["true", "false"].contains(&&**seen) || rest.starts_with(seen))
+        };
+        let flags = flags.chain(read.iter().map(|it| (&*it.key, &*it.value)));
+        (
+            "Apache does not run, and was not seen with these flags. Start it:",
+            Vec::from_iter(flags.filter(|it| !is_seen(it))),
+        )
+    } else {
+        let title = "Apache does not run. Start it, or copy these flags of its service to JVMFLAGS in java.env:";
+        (title, flags.filter(|(name, _)| read.iter().all(|it| it.key != *name)).collect())
+    };
+    listing(
+        title,
+        BTreeSet::from_iter(unread.iter().filter(|it| is_setting(it.0)).map(|(name, _)| format!("-D{name}"))),
+    )
 }
 
 fn order(apache: &Installation) -> Vec<String> {

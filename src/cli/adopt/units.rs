@@ -50,7 +50,7 @@ fn set(file: impl AsRef<Path>, text: Option<&str>) -> Result<(), String> {
     let folder = file.parent().expect("an absolute path");
     if let Some(text) = text {
         fs::create_dir_all(folder).map_err(at(folder))?;
-        write(file, format!("# Written by `ringkeeper adopt`. The step `back` removes it.\n{text}").as_bytes(), 0o644)?;
+        write(file, format!("# Written by `ringkeeper adopt`.\n{text}").as_bytes(), 0o644)?;
     } else {
         remove(file)?;
         let _ = fs::remove_dir(folder);
@@ -67,10 +67,11 @@ pub struct ApacheUnit {
     pub limits: Vec<String>,
 }
 
-/// The control group of a process, as systemd keeps it.
+/// The control group of a service's process, in whichever hierarchy systemd uses.
 fn group_of(process: Process) -> Option<String> {
     let text = process.text("cgroup");
-    ["name=systemd:", "0::"].iter().find_map(|it| text.lines().find_map(|line| Some(line.split_once(it)?.1.to_owned())))
+    let groups = text.lines().filter_map(|line| line.strip_prefix("0::").or(line.split(":name=systemd:").nth(1)));
+    groups.map(String::from).find(|group| group.contains(".service"))
 }
 
 /// The service in which a process runs. That may be cron's or a supervisor's.
@@ -78,12 +79,36 @@ pub fn service_of(process: Process) -> Option<String> {
     group_of(process)?.split('/').find(|name| name.ends_with(".service")).filter(|_| has_systemd()).map(String::from)
 }
 
-/// Whether the service's main process is this one, or a shell that runs nothing else.
+fn main_process(service: &str) -> Process {
+    Process(property(service, "MainPID").parse().unwrap_or(0))
+}
+
+/// A shell, or a program that changes the user: either is likely to end with its command.
+fn is_wrapper(process: Process) -> bool {
+    let program = fs::read_link(process.path("exe")).unwrap_or_default();
+    ["sh", "/su", "/sudo", "/runuser"].iter().any(|it| program.to_string_lossy().ends_with(it))
+}
+
+/// Whether the service's main process is this one, or a wrapper that runs nothing else.
 fn is_only_for(process: Process, service: &str) -> bool {
-    let main = Process(property(service, "MainPID").parse().unwrap_or(0));
-    let is_shell = fs::read_link(main.path("exe")).is_ok_and(|program| program.to_string_lossy().ends_with("sh"));
-    let group = group_of(process);
-    main == process || is_shell && Process::all().filter(|it| group_of(*it) == group).count() == 2
+    let (main, group) = (main_process(service), group_of(process));
+    main == process || is_wrapper(main) && Process::all().filter(|it| group_of(*it) == group).count() == 2
+}
+
+/// The service of the process, if only the operator can know whether it is Apache's own.
+pub fn doubtful_service(process: Process, named: &str) -> Option<String> {
+    let service = service_of(process).filter(|it| *it != property(named, "Id") && !is_only_for(process, it))?;
+    (is_wrapper(main_process(&service)) || !dependents(&service).is_empty()).then_some(service)
+}
+
+pub fn dependents(unit: &str) -> Vec<String> {
+    let lists = ["RequiredBy", "RequisiteOf", "BoundBy", "WantedBy", "ConsistsOf"].map(|it| property(unit, it));
+    let names = lists.iter().flat_map(|it| it.split_whitespace()).filter(|it| !it.ends_with(".target"));
+    Vec::from_iter(std::collections::BTreeSet::from_iter(names.map(String::from)))
+}
+
+pub fn is_loaded(unit: &str) -> bool {
+    property(unit, "LoadState") == "loaded"
 }
 
 impl ApacheUnit {
@@ -92,9 +117,7 @@ impl ApacheUnit {
         let named = property(named, "Id");
         let own = process.and_then(|it| service_of(it).filter(|service| *service == named || is_only_for(it, service)));
         let ran_apache = own.is_some() || process.is_none();
-        let is_idle = |unit: &String| {
-            property(unit, "LoadState") == "loaded" && Process::all().all(|it| service_of(it).as_ref() != Some(unit))
-        };
+        let is_idle = |unit: &String| is_loaded(unit) && Process::all().all(|it| service_of(it).as_ref() != Some(unit));
         let name = own.or(Some(named).filter(is_idle))?;
         let mut limits = Vec::new();
         for key in ["MemoryMax", "AllowedCPUs", "IPAddressAllow", "IPAddressDeny"].iter().filter(|_| ran_apache) {
@@ -105,24 +128,19 @@ impl ApacheUnit {
         Some(ApacheUnit { name, ran_apache, limits })
     }
 
-    pub fn dependents(&self) -> Vec<String> {
-        let lists =
-            ["RequiredBy", "RequisiteOf", "BoundBy", "WantedBy", "ConsistsOf"].map(|it| property(&self.name, it));
-        let names = lists.iter().flat_map(|it| it.split_whitespace()).filter(|it| !it.ends_with(".target"));
-        Vec::from_iter(std::collections::BTreeSet::from_iter(names.map(String::from)))
-    }
-
     fn drop_in(&self) -> PathBuf {
         format!("/etc/systemd/system/{}.d/zz-ringkeeper.conf", self.name).into()
     }
 
     /// Ends the unit's processes. A restart, unlike a stop, also spares the units that are bound to it.
+    /// The stand-in outlives Apache's user. It names no directories, because systemd would give them to root.
     pub fn become_stand_in(&self) -> Result<(), String> {
         let text = format!(
             "[Unit]\nDescription=Stand-in for Apache ZooKeeper, which ringkeeper has replaced\n\
              Requires={OURS}.service\nAfter={OURS}.service\nConditionPathExists=\nAssertPathExists=\nStartLimitIntervalSec=0\n\n\
              {WITHOUT_COMMANDS}ExecStart=/bin/true\nRemainAfterExit=yes\nKillMode=control-group\nSuccessExitStatus=143\n\
-             User=\nGroup=\nEnvironmentFile=\nWorkingDirectory=/\n"
+             User=\nGroup=\nEnvironmentFile=\nWorkingDirectory=/\n\
+             StateDirectory=\nLogsDirectory=\nCacheDirectory=\nRuntimeDirectory=\nConfigurationDirectory=\n"
         );
         set(self.drop_in(), Some(&text))?;
         systemctl(&["restart", ALONE, &self.name]).map(drop)
@@ -196,12 +214,16 @@ pub fn check_in_sandbox(args: &AdoptArgs) -> Result<(), String> {
     remove(REPORT.as_ref())?;
     remove(&unit)?;
     set(&drop_in, None)?;
+    // Elsewhere only a warning, because the server may have other rights.
+    if report.contains(crate::cli::check::CANNOT_WRITE) {
+        return Err(report);
+    }
     checked.map(drop).map_err(|why| if report.is_empty() { format!("ringkeeper: {why}") } else { report })
 }
 
 /// Stops ringkeeper, and keeps any dependency or reboot from starting it.
 pub fn hold() -> Result<(), String> {
-    set(HOLD, Some("# The step `start` removes it too.\n[Unit]\nConditionPathExists=!/\n"))?;
+    set(HOLD, Some("# The step `start` removes it.\n[Unit]\nConditionPathExists=!/\n"))?;
     if has_systemd() {
         systemctl(&["stop", ALONE, OURS])?;
         systemctl(&["disable", "--no-reload", OURS]).map(drop)
@@ -221,6 +243,8 @@ pub fn release() -> Result<(), String> {
     set(HOLD, None)
 }
 
-pub fn remove_our_drop_ins() -> Result<(), String> {
-    set(SETTINGS, None).and_then(|()| release())
+/// Its zoo.cfg stays, with Apache's port. So ringkeeper must not start without data, whatever unit requires it.
+pub fn retire(data: &Path) -> Result<(), String> {
+    set(HOLD, Some(&format!("[Unit]\nConditionPathExists={}\n", data.to_string_lossy().replace('%', "%%"))))?;
+    set(SETTINGS, None)
 }
