@@ -5,6 +5,7 @@ use ringkeeper_wire::base::{Acl, Id, Perms};
 use super::script::{CLIENT, set};
 use super::*;
 use crate::client::ClientState;
+use crate::cluster::lasting_faults::{LastingFault, WRITER};
 use crate::failure::broken;
 use crate::protocol::Op;
 
@@ -201,6 +202,20 @@ fn an_observer_hears_the_voters_before_it_hears_its_master() {
         s.wait(2_000)?;
         s.heal_at_once();
         s.within(4_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+#[test]
+fn an_observers_master_hears_nothing_and_is_still_heard() {
+    scenario(&mastered(), "an isolated observer master is silent", Invariant(40), |s| {
+        let [_, master, other] = s.roles();
+        s.stop(other);
+        s.wait(3_000)?;
+        s.restart(other)?;
+        s.wait(1_000)?;
+        s.dial_member(WRITER, 3, 40_000)?;
+        s.wait(1_000)?;
+        s.must_survive(master, LastingFault::Cut(false, true))
     });
 }
 

@@ -94,7 +94,10 @@ impl Following {
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.steps.learner(|out| self.learner.on_tick(cx.now.mono, out));
-        if let Some(master) = &mut self.master {
+        // Pings would keep the observers from looking for a master that has a leader.
+        if let Some(master) = &mut self.master
+            && !(self.suspicion.is_isolated() && mark("an isolated observer master is silent"))
+        {
             cx.steps.master(|out| master.on_tick(cx.now.mono, out));
         }
     }

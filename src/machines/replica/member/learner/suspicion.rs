@@ -45,6 +45,11 @@ impl Suspicion {
         self.inquiry.as_ref().map(|it| it.since)
     }
 
+    /// Whether no voter has answered since the leader fell silent.
+    pub fn is_isolated(&self) -> bool {
+        self.inquiry.as_ref().is_some_and(|it| it.reached_any.is_none())
+    }
+
     pub fn end(&mut self) {
         self.inquiry = None;
     }
