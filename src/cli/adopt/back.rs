@@ -75,7 +75,7 @@ pub fn refuse_newer_data(host: &Host) -> Result<(), String> {
 fn check_before_stop(host: &Host) -> Result<(), String> {
     refuse_newer_data(host)?;
     // A zoo.cfg that ringkeeper refuses may be the reason for going back.
-    if let Ok(config) = Config::inspect(&Request::file(&host.zoo_cfg())) {
+    if let Ok(config) = Config::inspect(&Request::file(host.zoo_cfg())) {
         host.check_directories(&config)?;
     }
     match host.record.unit.as_ref().filter(|it| it.ran_apache && !units::is_loaded(&it.name)) {
