@@ -2,6 +2,7 @@
 //!
 //! A record cannot be left out or blanked, because digests chain them. So only a caller that follows gets such records: it
 //! has just had the state before them, and sees each value as it is written. Any other caller must take a new snapshot.
+//! A caller that comes from another member shows the checksum of the last record that it got there.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -56,6 +57,16 @@ impl Control {
     pub(crate) fn history_bounds(&self) -> Bounds {
         self.forgetting.bounds.get().map_or_else(|| self.config.server.history.clone(), |it| locked(it).clone())
     }
+}
+
+/// Whether the caller has the answer's first record, and has not missed the second for long.
+pub(super) fn continues(answer: &[u8], checksum: u32, now: WallMs) -> bool {
+    let mut reader = Reader::new(answer);
+    let mut next = || reader.buffer().ok().flatten();
+    let is_recent = |record| {
+        txn::decode(record).is_ok_and(|it| now.0.saturating_sub(it.header.time.0) < PAUSE_MAX.as_millis() as i64)
+    };
+    next().is_some_and(|first| crc32c::crc32c(first) == checksum && is_recent(next().unwrap_or(first)))
 }
 
 pub(super) fn shows_forgotten(answer: &[u8], bounds: &Bounds, now: WallMs) -> bool {

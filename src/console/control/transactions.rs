@@ -111,6 +111,8 @@ impl Readable {
 #[derive(serde::Deserialize)]
 struct After {
     after: String,
+    /// The CRC-32C of the next record, if the caller has that already.
+    has: Option<u32>,
 }
 
 pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> Result<Response, Failure> {
@@ -122,6 +124,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         }
     };
     let after = Query::<After>::try_from_uri(&request.uri).ok();
+    let checksum = after.as_ref().and_then(|it| it.has);
     let after = after.and_then(|it| i64::from_str_radix(it.after.strip_prefix("0x")?, 16).ok()).filter(|it| *it >= 0);
     let after = Zxid(after.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "name a zxid: ?after=0x1f"))?);
     let readable =
@@ -136,6 +139,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         false => (Bytes::new(), after),
     };
     let (follows, bounds, records) = (control.take_follower(&request, after), control.history_bounds(), body.clone());
+    let follows = follows || checksum.is_some_and(|it| forgetting::continues(&records, it, time));
     if !follows && aside(move || forgetting::shows_forgotten(&records, &bounds, time)).await {
         let why = format!(
             "ringkeeper.historyHours, historyMb or historyForget hides transactions after zxid {after} [RK2130]"

@@ -19,7 +19,11 @@ const PREPARED_COUNTER: u32 = u32::from_be_bytes(*b"rest");
 /// The epoch in which data from `backup` is served, if that begins `now`.
 pub fn restored_epoch(backup: Zxid, now: WallMs) -> Epoch {
     let (by_clock, old) = (Epoch(now.0 / 1000 - ORIGIN_S), Epoch::of(backup));
-    if old < by_clock && by_clock < EPOCH_MAX { by_clock } else { Epoch(old.0 + EPOCHS_UNSEEN) }
+    if old < by_clock && by_clock < EPOCH_MAX {
+        return by_clock;
+    }
+    tracing::warn!(code = "RK7019", clock_ms = now.0, %backup, "the clock is earlier than the backup's epoch, or far ahead: zxids continue above the backup's");
+    Epoch(old.0 + EPOCHS_UNSEEN)
 }
 
 /// The zxid of a state that `backup restore --data-dir` writes. The clock is read only when a server first leads with it:

@@ -14,6 +14,7 @@ use ringkeeper_client::http::Transfer;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_sys::durable;
 use ringkeeper_wire::base::{WallMs, Zxid};
+use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::phrases::{ACCESS_DENIED, RATE_LIMITED, SWITCHED_OFF, TLS_FAILED, WANTS_TLS};
 
 use super::contents::Contents;
@@ -84,6 +85,7 @@ struct Follower<'a> {
     reached: Option<(Zxid, String)>,
     /// Since when nothing has come, and when that was last said.
     trouble: Option<(Instant, Instant)>,
+    last: Option<LastRecord>,
     /// Since when each attempt has met a refusal.
     refused: Option<Instant>,
     /// The only one that the directory takes.
@@ -115,6 +117,7 @@ pub fn run(directory: &Path, limits: &FollowArgs, members: Members) -> String {
         open: None,
         reached: None,
         trouble: None,
+        last: None,
         refused: None,
         ensemble: Provenance::default(),
     };
@@ -339,10 +342,23 @@ impl<'a> Follower<'a> {
         }
     }
 
+    /// A member that hides its past goes on only for a caller that has the last record.
     fn ask(&self, member: &Member) -> Result<Answer, Stop> {
-        let (options, after) = (&self.members.options, self.open.as_ref().expect("a part is open").contents.zxid);
+        let after = self.open.as_ref().expect("a part is open").contents.zxid;
+        let answer = self.fetch(member, &format!("after={after}"));
+        let (Err(Stop::Gap(_)), Some(last)) = (&answer, self.last.filter(|it| it.zxid == after)) else { return answer };
+        let mut again = self.fetch(member, &format!("after={}&has={}", last.before, last.checksum))?;
+        let first = Reader::new(&again.records).buffer().ok().flatten();
+        let Some(length) = first.filter(|it| crc32c::crc32c(it) == last.checksum).map(<[u8]>::len) else {
+            return answer;
+        };
+        again.records.drain(..size_of::<i32>() + length);
+        Ok(again)
+    }
+
+    fn fetch(&self, member: &Member, query: &str) -> Result<Answer, Stop> {
+        let (options, target) = (&self.members.options, format!("/backup/transactions?{query}"));
         let failed = |why: io::Error| Stop::Member(why.to_string());
-        let target = format!("/backup/transactions?after={after}");
         let transfer = Transfer::get(options, &member.address, &target, options.connect_timeout);
         let mut transfer = transfer.map_err(|why| Stop::Member(why.to_string()))?;
         let head = transfer.head().map_err(failed)?;
@@ -371,7 +387,15 @@ impl<'a> Follower<'a> {
             return Err(Stop::Member(format!("it is of {told} now")));
         }
         let open = self.open.as_mut().expect("a part is open");
-        entries(&records).try_for_each(|entry| open.contents.apply(&entry?)).map_err(Stop::Differs)?;
+        let mut before = open.contents.zxid;
+        for entry in entries(&records) {
+            before = open.contents.zxid;
+            entry.and_then(|entry| open.contents.apply(&entry)).map_err(Stop::Differs)?;
+        }
+        let mut reader = Reader::new(&records);
+        if let Some(record) = std::iter::from_fn(|| reader.buffer().ok()?).last() {
+            self.last = Some(LastRecord { before, zxid: open.contents.zxid, checksum: crc32c::crc32c(record) });
+        }
         if digest.is_some_and(|digest| digest != open.contents.tree.digest()) {
             return Err(Stop::Differs(format!("it has other data at zxid {}", open.contents.zxid)));
         }
@@ -415,6 +439,14 @@ impl<'a> Follower<'a> {
         }
         Ok(())
     }
+}
+
+/// The last record that a member has sent.
+#[derive(Clone, Copy)]
+struct LastRecord {
+    before: Zxid,
+    zxid: Zxid,
+    checksum: u32,
 }
 
 /// An answer of `/backup/transactions`.

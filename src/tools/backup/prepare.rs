@@ -4,7 +4,7 @@ use std::path::Path;
 
 use ringkeeper_config::{Config, Request};
 use ringkeeper_convert::files;
-use ringkeeper_machines::replica::{RestoreLimits, State, prepared_zxid};
+use ringkeeper_machines::replica::{RestoreLimits, State, prepared_zxid, restored_epoch};
 use ringkeeper_server::Label;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::Changes;
@@ -17,6 +17,7 @@ use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use super::contents::Contents;
 use super::{at, note, say};
 use crate::operate::disk::{Disk, Format};
+use crate::operate::records::utc;
 use crate::operate::refound::{chown_to_server, lock};
 
 /// `place`: a zoo.cfg or a data directory.
@@ -32,6 +33,7 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
     let contents = load()?;
     check_fit(&contents, data_dir, config.as_ref())?;
     let what = format!("{} with {contents}, of {}", data_dir.display(), contents.ensemble);
+    warn_of_epoch(&contents);
     let identity = new_identity(&contents);
     let mut state = first_state(contents)?;
     if is_dry_run {
@@ -67,6 +69,27 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
         identity.id
     ));
     Ok(())
+}
+
+/// For a restore that takes its epoch from the clock.
+pub(super) fn warn_of_epoch(contents: &Contents) {
+    /// Hosts' clocks differ a little.
+    const SLACK_MS: i64 = 60_000;
+    let now = clock::now().wall;
+    let written = contents.last_write().unwrap_or(now);
+    if restored_epoch(contents.zxid, now.max(written)).begin().0 >= 1 << 53 {
+        note(
+            "warning: zxids will exceed 2^53, for good. A program that holds them as doubles, as JavaScript does, will see equal fencing tokens.",
+        );
+    }
+    if now.0.saturating_add(SLACK_MS) < written.0 {
+        note(&format!(
+            "warning: this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
+             clocks first: zxids will be above the backup's, but may repeat those of an earlier restore.",
+            utc(now),
+            utc(written)
+        ));
+    }
 }
 
 /// The same on every host that is prepared from this backup and moment, in every release.

@@ -107,6 +107,10 @@ pub fn run(args: &RestoreArgs) -> Result<ExitCode, String> {
     let (bytes, (mut leader, mut all)) = (contents.bytes(), leader(&mut members).map_err(unchanged)?);
     members.check_server(&leader).map_err(unchanged)?;
     note(&effect(&contents, &leader));
+    let identity = leader.ensemble().identity;
+    if contents.zxid > leader.zxid() || identity.is_none() || identity != contents.ensemble.identity {
+        prepare::warn_of_epoch(&contents);
+    }
     check_fit(&contents, bytes, &all).map_err(unchanged)?;
     if let unasked @ 1.. =
         leader.facts.members.len().max(1).saturating_sub(all.iter().filter(|it| it.facts.limits.is_some()).count())

@@ -48,6 +48,9 @@ pub fn run(args: &SaveArgs) -> Result<ExitCode, String> {
         return Err(code("RK7016")(follow::run(directory, &args.limits, members)));
     };
     let rotation = args.rotate.map(|count| (path, count.get()));
+    if rotation.is_some() {
+        durable::create_durably(path).map_err(at(path))?;
+    }
     let path = &if rotation.is_some() { path.join(rotation::UNVERIFIED) } else { path.clone() };
     let mut output = Output::open(path)?;
     let is_file = matches!(output, Output::Draft(_));
