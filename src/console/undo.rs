@@ -15,6 +15,7 @@
 //!
 //! Without `to`, the parameters of `/api/accident` name a set of changes, and `overwrite=true` replaces later writes. The
 //! answer then has `"accident": { "session", "deed", "command" }`, and a `"command"` for what is left out.
+//! Without a session either, it is `{ "choices": [{ "last", "path", "deed", "command", "selection" }], "unlisted": N }`.
 //!
 //! `POST /api/undo` with the same parameters and `"fingerprint": F` as JSON needs write mode. It
 //! gives `{ "summary": .. }`, or 409 if the differences are others by now. Every error says how far the undo has come.
@@ -80,6 +81,12 @@ struct Order {
 
 async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, Failure> {
     let turn = Turn::take(&user).await?;
+    let query = target.asked.accident()?;
+    if target.to.is_none() && query.session.is_none() {
+        let found = turn.ask(move |source, asker| source.last_accident(&query, asker)).await?;
+        let choices: Value = found.accident.iter().chain(&found.choices).filter_map(choice).collect();
+        return turn.json(json!({ "choices": choices, "unlisted": found.unlisted }));
+    }
     let (Prepared { path, then, accident, plan }, steps) = prepare(&user, &turn, &target).await?;
     let transactions = requests(&user, &steps)?.len();
     let answer = compute(move || {
@@ -97,6 +104,14 @@ async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, 
         })
     });
     turn.json(answer.await)
+}
+
+fn choice(run: &Accident) -> Option<Value> {
+    let group = run.group()?;
+    let command = group.selection.command(&run.top);
+    Some(
+        json!({ "last": run.last, "path": run.top, "deed": group.deed(), "command": command, "selection": group.selection }),
+    )
 }
 
 fn fingerprint(plan: &Plan) -> String {
@@ -213,6 +228,7 @@ async fn plan_reversal(
         let (znodes, hidden) = as_seen(&user, &infos);
         let mut plan =
             undo::reverse(&then.reversals, &then.hidden, Subtree { znodes: &znodes, hidden: &hidden }, &force);
+        plan.name_retyped(&then.retyped);
         plan.warnings.splice(..0, accident.notes_on_nearby(&path));
         plan.warnings.extend(
             accident.follows_gap.then(|| "The history has a gap, so the accident may have begun earlier.".into()),
@@ -246,7 +262,7 @@ async fn plan_return(user: &User, turn: &Turn, path: &str, to: &str, bytes_max: 
         let Past { zxid, time, hidden, known, .. } = then;
         Ok(Prepared {
             path,
-            then: Reversals { zxid, time, reversals: Vec::new(), hidden, known },
+            then: Reversals { zxid, time, reversals: Vec::new(), hidden, retyped: Vec::new(), known },
             accident: None,
             plan,
         })

@@ -159,6 +159,10 @@ pub struct Accident {
 }
 
 impl Accident {
+    pub fn group(&self) -> Option<Group> {
+        self.selection.map(|selection| Group { selection, changes: self.changes })
+    }
+
     pub(crate) fn ending_with(last: Change) -> Accident {
         let (first, top) = (last.zxid, last.path.clone());
         Accident {
@@ -187,6 +191,9 @@ pub struct Reversals {
     pub reversals: Vec<Reversal>,
     /// As in [`Past`].
     pub hidden: Vec<String>,
+    /// Deleted znodes whose namesakes have another type. No client can see or change a type.
+    #[serde(default)]
+    pub retyped: Vec<String>,
     pub known: Known,
 }
 
@@ -205,6 +212,12 @@ impl AsMut<Known> for Reversals {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct LastAccident {
     pub accident: Option<Accident>,
+    /// In place of an accident: the runs among which the operator has to choose, the newest first.
+    #[serde(default)]
+    pub choices: Vec<Accident>,
+    /// How many more runs compete. The list has a bound, and ACLs hide runs.
+    #[serde(default)]
+    pub unlisted: usize,
     pub known: Known,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ringkeeper_state::tree::ZnodeKind;
 use ringkeeper_wire::base::{Perms, Zxid, path};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
@@ -11,7 +12,7 @@ use crate::access::{AccessFilter, Asker};
 use crate::answers::{Known, Op, Reversals, Selection, Stretch, Znode};
 use crate::error::Error;
 use crate::replay::{Scope, weight};
-use crate::undo::{Fate, Node, Reversal, Versions};
+use crate::undo::{Fate, Node, Reversal, Versions, kind};
 use crate::writes::Write;
 
 pub(crate) struct Recorded {
@@ -24,8 +25,8 @@ pub(crate) struct Recorded {
     pub is_parent: bool,
     /// Whether the znode that it was last taken from is deleted.
     is_gone: bool,
-    /// A container has taken the place of a persistent znode.
-    is_container_now: bool,
+    /// How a namesake of another type was created.
+    other_type: Option<CreateKind>,
 }
 
 impl Recorded {
@@ -59,7 +60,7 @@ impl Recorder<'_> {
             moments: [moment; 2],
             is_parent: false,
             is_gone: false,
-            is_container_now: false,
+            other_type: None,
         });
         (it.reads, it.admins, it.moments[1]) = (it.reads && reads, it.admins && admins, moment);
         it.is_parent |= op.is_none();
@@ -69,7 +70,7 @@ impl Recorder<'_> {
         if let Some(op) = op {
             it.reversal.extend(znode, op, zxid);
             it.is_gone = op == Op::Delete;
-            it.is_container_now &= !it.is_gone;
+            it.other_type.take_if(|_| it.is_gone);
         }
         self.bytes += it.weight();
     }
@@ -81,10 +82,10 @@ impl Recorder<'_> {
         let Reversal { znode, fate, restored, .. } = &mut it.reversal;
         let is_followed = *fate == Fate::Parent && !it.is_gone;
         match txn {
-            Txn::Delete { .. } => (it.is_gone, it.is_container_now) = (true, false),
+            Txn::Delete { .. } => (it.is_gone, it.other_type) = (true, None),
             Txn::Create { data, kind, .. } => {
                 *restored = (znode.stat.data_length > 0 && data.as_deref() == znode.value.as_deref()).then_some(zxid);
-                it.is_container_now = *kind == CreateKind::Container && znode.stored_owner == 0;
+                it.other_type = Some(*kind).filter(|created| is_other_type(*created, znode));
             }
             Txn::SetData { data, .. } if is_followed => {
                 znode.value = data.as_deref().map(Bytes::copy_from_slice);
@@ -153,8 +154,19 @@ impl Reversal {
     }
 }
 
+/// Ephemeral znodes have reasons of their own.
+fn is_other_type(created: CreateKind, was: &Znode) -> bool {
+    match (created, kind(was)) {
+        (CreateKind::Plain { ephemeral: true, .. }, _) | (_, ZnodeKind::Ephemeral(_)) => false,
+        (CreateKind::Plain { .. }, was) => matches!(was, ZnodeKind::Container | ZnodeKind::Ttl(_)),
+        (CreateKind::Container, was) => !matches!(was, ZnodeKind::Container),
+        (_, was) => !matches!(was, ZnodeKind::Ttl(_)),
+    }
+}
+
 /// How many containers are named.
 const CONTAINERS_NAMED: usize = 5;
+const RETYPED_MAX: usize = 1000;
 
 impl Source<'_> {
     /// Gives `take` the reversals at or below `top`, sorted by path, page by page. `asker`: `None` sees all.
@@ -176,6 +188,7 @@ impl Source<'_> {
         let (zxid, time) = timeline.at_zxid(selection.after, from.0)?.unwrap_or(from);
         let (mut next, mut closed, mut hidden, mut caveats) =
             (Some(top.to_owned()), BTreeSet::new(), Vec::new(), Vec::new());
+        let mut retyped = Vec::new();
         while let Some(first) = next {
             let scope = Scope { top, depth: u32::MAX, bytes_max: self.answer_bytes_max, from: Some(&first) };
             let mut page;
@@ -191,10 +204,11 @@ impl Source<'_> {
             if hidden.iter().any(|path| path == top) {
                 return Err(Error::Hidden(top.to_owned()));
             }
-            for Recorded { reversal: Reversal { znode: Znode { path, .. }, .. }, is_container_now, .. } in &page {
+            for Recorded { reversal: Reversal { znode: Znode { path, .. }, .. }, other_type, .. } in &page {
                 let forgotten = self.bounds.forgotten.iter().filter(|it| path::parent(it) == Some(path));
                 hidden.extend(forgotten.cloned());
-                if *is_container_now && caveats.len() < CONTAINERS_NAMED {
+                retyped.extend(other_type.filter(|_| retyped.len() < RETYPED_MAX).map(|_| path.clone()));
+                if *other_type == Some(CreateKind::Container) && caveats.len() < CONTAINERS_NAMED {
                     caveats.push(format!(
                         "{path} was created again as a container, and stays one: it is deleted with its last child."
                     ));
@@ -203,6 +217,13 @@ impl Source<'_> {
             take(page.into_iter().map(|it| it.reversal).collect())?;
         }
         let gaps = timeline.skipped().filter(|gap| gap.through >= zxid).map(|gap| Stretch::from(&gap)).collect();
-        Ok(Reversals { zxid, time, reversals: Vec::new(), hidden, known: Known { from: Some(from), caveats, gaps } })
+        Ok(Reversals {
+            zxid,
+            time,
+            reversals: Vec::new(),
+            hidden,
+            retyped,
+            known: Known { from: Some(from), caveats, gaps },
+        })
     }
 }

@@ -433,23 +433,26 @@ fn a_purge_spares_a_few_snapshots_within_the_bounds() {
 }
 
 #[test]
-fn the_last_accident_is_a_whole_deletion_or_a_new_value_and_no_ordinary_work() {
+fn a_whole_deletion_is_chosen_beside_routine_and_listed_beside_a_rival() {
     let mut server = Server::new();
     let found = |server: &Server| {
-        let accident = server.source().last_accident(&at("/t"), Some(server)).unwrap().accident;
-        accident.map(|it| (it.first.0, it.top, it.changes))
+        let found = server.source().last_accident(&at("/t"), Some(server)).unwrap();
+        (
+            found.accident.map(|it| (it.first.0, it.top, it.changes)),
+            Vec::from_iter(found.choices.iter().map(|it| it.first.0)),
+        )
     };
-    ["/t", "/t/old", "/t/hot", "/t/a", "/t/a/1", "/t/a/2"].iter().for_each(|it| _ = server.create(it, &OPEN_ACL));
-    assert_eq!(found(&server), None);
-    server.delete("/t/old");
-    server.time += 60_000;
+    ["/t", "/t/hot", "/t/a", "/t/a/1", "/t/a/2"].iter().for_each(|it| _ = server.create(it, &OPEN_ACL));
+    assert_eq!(found(&server), (None, vec![]));
+    (0..10).for_each(|_| _ = server.set("/t/hot"));
+    assert_eq!(found(&server), (None, vec![server.zxid]), "routine is not undone unasked");
     let deleted = ["/t/a/1", "/t/a/2", "/t/a"].map(|path| (server.delete(path), server.set("/t/hot")).0);
     server.create("/t/lease", &OPEN_ACL);
     server.delete("/t/lease");
-    let deletion = Some((deleted[0], "/t/a".to_owned(), 3));
+    let deletion = (Some((deleted[0], "/t/a".to_owned(), 3)), vec![]);
     assert_eq!(found(&server), deletion);
     let written = server.set("/t");
-    assert_eq!(found(&server), Some((written, "/t".to_owned(), 1)));
+    assert_eq!(found(&server), (None, vec![written, deleted[0]]));
     (0..10).for_each(|_| _ = server.set("/t"));
     assert_eq!(found(&server), deletion);
     let (file, offset) = server.batch_of(deleted[0]);

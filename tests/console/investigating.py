@@ -65,6 +65,26 @@ def somebody_deleted_a_znode(shop, browser):
     expect(go(page, "activity").locator(".who", has_text="127.0.1.77").first).to_contain_text("deploy")
 
 
+def the_accident_is_picked_from_a_list(_, browser):
+    with standalone("ringkeeper.console=write\n") as server:
+        zk = client(server)
+        for name in "gone", "set":
+            zk.create(f"/app/{name}", b"old", makepath=True)
+        zk.delete("/app/gone")
+        zk.set("/app/set", b"new")
+        page = browser.open(server, "history/app")
+        button(page, "Find the accident").click()
+        runs = page.locator("dialog li")
+        expect(runs.locator("p strong")).to_have_text(["changed 1 value", "deleted 1 znode"])
+        judge_access(page)
+        button(runs.last, "Preview").click()
+        expect(page.locator("dialog summary")).to_have_text(["/app/gone comes back"])
+        saved(page, "Undo")
+        zk.sync("/")
+        assert [zk.get(f"/app/{name}")[0] for name in ("gone", "set")] == [b"old", b"new"]
+        zk.stop()
+
+
 def a_phone_shows_the_name_health_and_the_buttons_of_a_long_undo(_, browser):
     with standalone("ringkeeper.console=write\nringkeeper.consoleName=Production Frankfurt\n") as server:
         zk = client(server)

@@ -35,6 +35,7 @@ STORIES = [
     changing.a_user_of_the_login_file_sees_all_members_and_writes,
     changing.members_that_speak_only_tls_ask_each_other_and_demand_certificates,
     investigating.somebody_deleted_a_znode,
+    investigating.the_accident_is_picked_from_a_list,
     investigating.a_phone_shows_the_name_health_and_the_buttons_of_a_long_undo,
     investigating.the_past_keeps_to_acls_and_stays_text,
     investigating.the_super_user_frees_a_stuck_lock,

@@ -78,7 +78,8 @@ def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_af
         first.kill()
         client.create("/queue/new")
         client.set(f"/queue/entry-{0:010}", b"newer")
-    assert "deleted 100001 znodes at or below /queue" in desk.run("undo", "/", "--yes")
+    assert "changed 1 value at or below /queue/entry" in desk.run("undo", "/", "--yes", code=9)
+    assert "deleted 100001 znodes at or below /queue" in desk.run("undo", "/", "--op", "delete", "--yes")
     done.set()
     worker.join()
     with one[1].connect() as client:
@@ -394,7 +395,34 @@ def test_the_route_for_backups_hides_what_the_history_hides(operated, setting):
     _, one = operated(settings=f"ringkeeper.{setting}\n")
     with one[1].connect() as client:
         zxid = client.create("/clés", b"secret")[1].czxid
-    assert http(one[1], f"/backup/transactions?after={zxid - 1:#x}")[0] == 410
+    assert [http(one[1], f"/backup/transactions?after={zxid - 1:#x}{claim}")[0] for claim in ("", "&has=0")] == [410, 410]
+
+
+def test_a_backup_follows_through_a_restart_without_a_history(operated, tmp_path):
+    desk, one = operated(settings="ringkeeper.historyHours=0\n")
+    with following(desk, tmp_path) as backup:
+        desk.run("shell", "create", "/before")
+        wait_until_saved(desk, tmp_path, "/before")
+        backup.send_signal(signal.SIGSTOP)
+        one[1].restart()
+        desk.run("shell", "create", "/meanwhile")
+        backup.send_signal(signal.SIGCONT)
+        wait_until_saved(desk, tmp_path, "/meanwhile")
+    assert "gap" not in desk.run("backup", "verify", tmp_path)
+
+
+def test_a_rotated_backup_warns_of_large_zxids_and_fills_an_empty_namesake(operated, tmp_path):
+    desk, _ = operated()
+    for path in "/app", "/app/a":
+        desk.run("shell", "create", path, "value")
+    desk.run("backup", "save", tmp_path / "new/backups", "--rotate", 2)
+    [file] = (tmp_path / "new/backups").iterdir()
+    for place in [], ["--data-dir", tmp_path / "data"]:
+        assert "2^53" in desk.run("backup", "restore", file, "--dry-run", *place)
+    desk.run("shell", "rm", "-r", "/app", "--yes")
+    desk.run("shell", "create", "--container", "/app")
+    assert "Left out: /app" in desk.run("backup", "restore", file, "--path", "/app", "--only-missing", "--yes")
+    assert "/app: it was created again with another type" in desk.run("undo", "/app", "--yes", code=9)
 
 
 def test_the_checks_answer_in_json(operated, tmp_path):

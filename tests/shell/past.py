@@ -180,6 +180,20 @@ def undo_into_a_changing_tree(rig):
         same(rig.zk.get("/moving/a")[0], value or b"old")
 
 
+def undo_asks_where_runs_compete(rig):
+    rig.put({"/rivals/gone": b"old", "/rivals/set": b"old"})
+    rig.zk.delete("/rivals/gone")
+    rig.zk.set("/rivals/set", b"new")
+    listed = [loads(line) for line in run(rig, "undo", "/rivals", "--yes", "--json", code=9).out.splitlines()]
+    same([(it["choice"], it["op"], it["path"]) for it in listed], [(1, "setData", "/rivals/set"), (2, "delete", "/rivals/gone")])
+    terminal = Terminal(rig, "ringkeeper", "undo", "/rivals", "--admin", f"127.0.0.1:{rig.admin_port}")
+    terminal.play(("", r"2\. deleted 1 znode.*Undo which"), ("2\r", r"\+old.*Go on"), ("y\r", "Done"))
+    terminal.ends(0)
+    same([rig.zk.get(f"/rivals/{name}")[0] for name in ("gone", "set")], [b"old", b"new"])
+    run(rig, *listed[0]["command"].split()[1:], "--yes")
+    same(rig.zk.get("/rivals/set")[0], b"old")
+
+
 def undo_that_stops_halfway(rig):
     rig.put({f"/half/{n}": bytes([65 + n]) * 600_000 for n in range(3)} | {"/half/z/x": b"old"})
     rig.zk.set_acls("/half/z/x", READ_ACL_UNSAFE)
@@ -313,4 +327,4 @@ def the_consoles_undo(rig):
 CHECKS = [history_names_the_writer, reading_the_past, undo_brings_everything_back, undo_and_kinds_of_znodes, undo_leaves_what_is_hidden,
           undo_into_a_changing_tree, undo_that_stops_halfway, moments_and_paths_that_are_refused, a_server_without_a_history,
           a_forgotten_path_is_not_deleted, the_past_of_another_server, a_data_directory_alone, the_consoles_undo,
-          undo_does_not_publish_what_it_removes]
+          undo_does_not_publish_what_it_removes, undo_asks_where_runs_compete]

@@ -1,12 +1,13 @@
 //! The set of changes that `ringkeeper undo` takes back, and the changes nearby that it leaves out.
 
-mod guess;
+mod runs;
 mod walk;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use guess::Guess;
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use runs::Runs;
 use walk::{Met, Walk};
 
 use crate::Source;
@@ -23,14 +24,15 @@ const PAUSE_MS: i64 = 10_000;
 /// How far around an accident other changes are looked at.
 const NEARBY_MS: i64 = 600_000;
 const CHANGES_BEFORE_MAX: usize = 1_000_000;
-const RIVALS_MAX: usize = 3;
+/// A list has so many of the newest runs, and as many of the largest others.
+const LISTED: usize = 15;
 
 #[derive(Clone, Debug, Default)]
 pub struct AccidentQuery {
     pub path: String,
     pub session: Option<SessionId>,
     pub op: Option<Op>,
-    /// With a session: its changes after this moment and up to `until`, instead of a guess.
+    /// With a session: its changes after this moment and up to `until`, instead of a run.
     pub since: Option<Moment>,
     pub until: Option<Moment>,
     /// With a session: this transaction, and those that belong to it.
@@ -113,19 +115,24 @@ impl Walk<'_> {
             || self.timeline.at_time(time, zxid).is_ok_and(|(found, _)| found.is_some())
     }
 
-    fn guess(&mut self, query: &AccidentQuery, is_all: bool) -> Result<Option<Accident>, Error> {
-        let mut guess = Guess::new(query);
-        self.back(&mut |met| guess.take(met))?;
-        let alone = |(session, zxid): (_, Zxid)| {
-            (Selection { session, op: query.op, after: Zxid(zxid.0.saturating_sub(1)), through: zxid }, Vec::new())
+    /// Returns as [`Runs::finish`].
+    fn search(&mut self, query: &AccidentQuery, is_all: bool) -> Result<(Vec<Accident>, bool), Error> {
+        let mut runs = Runs::default();
+        self.back(&mut |met| runs.take(met, query))?;
+        let (found, asks) = runs.finish(query);
+        let alone = |(session, zxid): (_, Zxid)| Selection {
+            session,
+            op: query.op,
+            after: Zxid(zxid.0.saturating_sub(1)),
+            through: zxid,
         };
-        let Some((selection, mut rivals)) = guess.finish().or(query.session.zip(query.around).map(alone)) else {
-            return Ok(None);
-        };
-        let mut accident = self.describe(selection, is_all)?;
-        rivals.sort_by_key(|it| std::cmp::Reverse(it.changes));
-        accident.iter_mut().for_each(|it| it.nearby.extend(rivals.iter().take(RIVALS_MAX)));
-        Ok(accident)
+        // An undo of one creation must not delete what its session created next.
+        let run =
+            found.first().and_then(|it| it.selection).filter(|it| it.op != Some(Op::Create) || query.around.is_none());
+        match run.or(query.session.zip(query.around).map(alone)) {
+            Some(selection) if !asks => Ok((Vec::from_iter(self.describe(selection, is_all)?), false)),
+            _ => Ok((found, asks)),
+        }
     }
 
     /// Errors: also if a part of the span is unknown.
@@ -158,21 +165,29 @@ impl Source<'_> {
         let (path, timeline) = (&*query.path, self.timeline_for(&query.path)?);
         let (from, why) = timeline.start()?;
         let mut walk = Walk { timeline: &timeline, path, from: from.0, gaps: Vec::new() };
-        let mut accident = match query.session.zip(query.since) {
-            Some((session, since)) => walk.named(session, since, query)?,
-            None => walk.guess(query, why == Start::Created)?,
+        let (mut found, asks) = match query.session.zip(query.since) {
+            Some((session, since)) => (Vec::from_iter(walk.named(session, since, query)?), false),
+            None => walk.search(query, why == Start::Created)?,
         };
-        if let Some(Accident { last, .. }) = &mut accident {
-            let mut shown = vec![last.clone()];
-            asker.map_or(Ok(()), |asker| AccessFilter { timeline: &timeline, asker }.hide_changes(&mut shown, path))?;
-            self.name_writers(&mut shown);
-            *last = shown.pop().ok_or_else(|| Error::Hidden(path.to_owned()))?;
+        let count = found.len();
+        found[LISTED.min(count)..].sort_by_key(|it| Reverse((it.changes, it.last.op == "delete")));
+        found.truncate(2 * LISTED);
+        found.sort_by_key(|it| Reverse(it.last.zxid));
+        let mut shown = Vec::from_iter(found.iter().map(|it| it.last.clone()));
+        asker.map_or(Ok(()), |asker| AccessFilter { timeline: &timeline, asker }.hide_changes(&mut shown, path))?;
+        found.retain(|it| shown.contains(&it.last));
+        if found.is_empty() && count > 0 {
+            return Err(Error::Hidden(path.to_owned()));
         }
+        self.name_writers(&mut shown);
+        found.iter_mut().zip(shown).for_each(|(it, last)| it.last = last);
         let forgets = self.bounds.forgotten.iter().any(|it| is_within(it, path));
-        let caveat = forgets.then(|| format!("ringkeeper.historyForget hides some of the changes below {path}."));
-        Ok(LastAccident {
-            accident,
-            known: Known { from: Some(from), caveats: Vec::from_iter(caveat), gaps: walk.gaps },
-        })
+        let mut caveats = Vec::from_iter(
+            forgets.then(|| format!("ringkeeper.historyForget hides some of the changes below {path}.")),
+        );
+        // Commands before release 0.5.0 show only this.
+        caveats.extend(asks.then(|| "Several changes may be meant: `undo` of release 0.5.0 lists them.".to_owned()));
+        let (unlisted, known) = (count - found.len(), Known { from: Some(from), caveats, gaps: walk.gaps });
+        Ok(LastAccident { accident: found.pop_if(|_| !asks), choices: found, unlisted, known })
     }
 }

@@ -22,10 +22,8 @@ pub(super) struct Met {
     pub op: Op,
     /// Stands for the path in tables.
     pub hash: u64,
-    /// Whether it is one of the first writes to its znode, as an undo makes them.
-    pub is_early: bool,
-    /// When a deleted znode was created, and by whom, if that was shortly before.
-    pub born: Option<(Zxid, SessionId)>,
+    /// When a deleted znode was created, if that was shortly before. Else zero.
+    pub born: Zxid,
     is_ephemeral: bool,
 }
 
@@ -33,10 +31,9 @@ impl Met {
     fn of(write: &Write<'_>, header: &TxnHeader) -> Option<Met> {
         Some(Met {
             op: write.client_op().filter(|_| header.session != SessionId::NONE)?,
-            born: None,
+            born: Zxid::ZERO,
             change: write.change(header),
             hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(write.path),
-            is_early: matches!(write.txn, Txn::SetData { version: 1, .. } | Txn::SetAcl { version: 1 | 2, .. }),
             is_ephemeral: matches!(write.txn, Txn::Create { kind: CreateKind::Plain { ephemeral: true, .. }, .. }),
         })
     }
@@ -59,7 +56,7 @@ impl Window {
             && let Some(number) = self.doubted.remove(&met.hash)
         {
             let deletion = &mut self.held[number - self.released];
-            (deletion.is_ephemeral, deletion.born) = (met.is_ephemeral, Some((met.change.zxid, met.change.session)));
+            (deletion.is_ephemeral, deletion.born) = (met.is_ephemeral, met.change.zxid);
         }
         self.held.push_back(met);
     }

@@ -121,6 +121,39 @@ impl Story {
         }
     }
 
+    /// One change that somebody wants, and a while after it.
+    fn intend(&mut self, folders: &[String]) {
+        let session = *self.rng.pick(&[OWNER, CULPRIT, SessionId(100 + self.server.zxid)]);
+        let (top, after) = (self.rng.pick(folders).clone(), Zxid(self.server.zxid));
+        let mut subtree = self.living.clone();
+        subtree.retain(|it, _| crate::bounds::is_within(it, &top));
+        match self.rng.below(5) {
+            0 => {
+                let spare = [format!("{top}/old"), format!("{top}/old/part"), "/app/d/older".to_owned()];
+                spare.iter().for_each(|it| self.create(OWNER, it, (self.fresh_value(), OPEN), false));
+                spare.iter().rev().for_each(|it| self.delete(session, it));
+            }
+            1 => subtree.keys().for_each(|it| self.set(session, it, self.fresh_value())),
+            2 => subtree.keys().for_each(|it| self.set_acl(session, it, list(0))),
+            3 => {
+                subtree.keys().rev().for_each(|it| self.delete(session, it));
+                subtree
+                    .keys()
+                    .filter(|it| folders.contains(it))
+                    .for_each(|it| self.create(session, it, (self.fresh_value(), 1), false));
+                self.create(session, &format!("{top}/release{}", after.0), (self.fresh_value(), 1), false);
+            }
+            _ => {
+                subtree.keys().rev().for_each(|it| self.delete(session, it));
+                let set = Selection { session, op: Some(Op::Delete), after, through: Zxid(self.server.zxid) };
+                self.carry_out(&inverse(&self.server.source(), &top, set, &Force::Normal));
+            }
+        }
+        self.server.time +=
+            *self.rng.pick(&[if session == CULPRIT { 11_000 } else { 100 }, 12_000, 240_000, 5 * 3_600_000]);
+        self.server.time += if session == OWNER { 11_000 } else { 0 };
+    }
+
     fn accident(&mut self, op: Op, top: &str, folders: &[String]) {
         let (busyness, takes_locks) = (self.rng.below(400), self.rng.chance(300));
         loop {
@@ -209,7 +242,8 @@ fn story(seed: u64) -> Story {
     Story { server: Server::new(), rng: SplitMix64(seed), living, lost, rewritten, log }
 }
 
-fn run(seed: u64, op: Op, planner: Planner) -> Result<(), String> {
+/// Returns whether the operator was asked. Errors: the result is wrong.
+fn run(seed: u64, op: Op, planner: Planner) -> Result<bool, String> {
     let mut s = story(seed);
     let mut folders = Vec::from(["/app", "/app/a", "/app/a/b", "/app/a/c", "/app/d"].map(String::from));
     (0..s.rng.below(8)).for_each(|number| folders.push(format!("{}/n{number}", s.rng.pick(&folders))));
@@ -217,19 +251,26 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<(), String> {
         let content = (if s.rng.chance(200) { Vec::new() } else { s.fresh_value() }, s.rng.below(3) as usize);
         s.create(OWNER, folder, content, false);
     }
-    // A later write to the path in question would be the last accident, so those stories name the session.
+    (0..s.rng.below(5)).for_each(|_| s.intend(&folders));
+    // A run that overwrites the whole accident looks like the accident, so those stories name the session.
     let names_session = s.rng.chance(400);
     let folders = &folders[usize::from(!names_session)..];
     (0..s.rng.below(8)).for_each(|_| s.work(folders, true));
     let top = if s.rng.chance(500) && (op != Op::SetData || names_session) { "/app/a" } else { "/app" };
     let since = Some(zxid(s.server.zxid)).filter(|_| names_session && s.rng.chance(500));
+    let began = Zxid(s.server.zxid);
     s.accident(op, top, folders);
     (0..s.rng.below(10)).for_each(|_| s.work(folders, true));
 
     let (due, page_bytes) = (s.oracle(op), 1500 << s.rng.below(6));
     let source = Source { answer_bytes_max: page_bytes, ..s.server.source() };
     let query = AccidentQuery { session: names_session.then_some(CULPRIT), since, ..at("/app") };
-    let accident = source.last_accident(&query, None).unwrap().accident.unwrap();
+    let found = source.last_accident(&query, None).unwrap();
+    let is_asked = found.accident.is_none();
+    assert!(!is_asked || s.living.contains_key("/app"), "seed {seed}: a deleted path needs a question");
+    let listed = found.choices.into_iter().find(|it| it.last.session == CULPRIT && it.first > began);
+    let accident =
+        found.accident.or(listed).ok_or(format!("seed {seed}: the list lacks the accident\n{}", s.log.join("\n")))?;
     let plan = planner(&source, &accident.top, accident.selection.unwrap(), &Force::Normal);
     s.carry_out(&plan);
     let named = BTreeSet::from_iter(plan.left_out.iter().filter(|it| it.1.leaves_a_gap()).map(|it| it.0.clone()));
@@ -247,14 +288,57 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<(), String> {
         s.carry_out(&plan);
         assert_eq!((plan.differences.len(), &s.living[path].0), (1, &s.lost[path].0), "seed {seed}");
     }
-    Ok(())
+    Ok(is_asked)
 }
 
 #[test]
 fn an_undo_takes_back_the_accident_and_keeps_the_work_of_others() {
+    let (mut right, mut asked, mut wrong) = (0, 0, Vec::new());
     for seed in 0..std::env::var("RINGKEEPER_ACCIDENTS").map_or(1000, |count| count.parse().unwrap()) {
         let op = [Op::Delete, Op::Delete, Op::SetData, Op::SetAcl][seed as usize % 4];
-        run(seed, op, inverse).unwrap_or_else(|why| panic!("{why}"));
+        match run(seed, op, inverse) {
+            Ok(false) => right += 1,
+            Ok(true) => asked += 1,
+            Err(why) => wrong.push(why),
+        }
+    }
+    println!("{right} right, {asked} asked, {} wrong", wrong.len());
+    assert!(wrong.is_empty(), "{}", wrong.iter().min_by_key(|it| it.len()).unwrap());
+    assert!(right > asked / 2);
+}
+
+/// The sessions of the chosen run, or of the listed ones.
+fn meant(s: &Story, op: Option<Op>) -> Result<SessionId, Vec<SessionId>> {
+    let found = s.server.source().last_accident(&AccidentQuery { op, ..at("/app") }, None).unwrap();
+    found.accident.map(|it| it.last.session).ok_or(found.choices.iter().map(|it| it.last.session).collect())
+}
+
+#[test]
+fn locks_consumers_and_undone_runs_raise_no_question_but_an_emptied_queue_does() {
+    for op in [Op::Delete, Op::SetData, Op::SetAcl] {
+        let mut s = story(1);
+        let job = |s: &mut Story, consumer| {
+            let path = format!("/app/job-{:010}", s.server.zxid);
+            s.create(APPLICATION, &path, (b"v".to_vec(), OPEN), false);
+            s.lock(consumer, "/app");
+            s.delete(consumer, &path);
+        };
+        ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), OPEN), false));
+        assert_eq!(meant(&s, Some(Op::Create)), Ok(OWNER));
+        s.delete(OWNER, "/app/b");
+        s.create(OPERATOR, "/app/b", (b"v".to_vec(), OPEN), false);
+        job(&mut s, CONSUMER);
+        match op {
+            Op::Delete => s.delete(CULPRIT, "/app/a"),
+            Op::SetData => s.set(CULPRIT, "/app/a", Vec::new()),
+            _ => s.set_acl(CULPRIT, "/app/a", list(0)),
+        }
+        s.server.time += 3_600_000;
+        job(&mut s, CONSUMER);
+        assert_eq!(meant(&s, None), if op == Op::SetAcl { Err(vec![CONSUMER, CULPRIT]) } else { Ok(CULPRIT) });
+        assert_eq!(meant(&s, Some(op)), Ok(CULPRIT));
+        job(&mut s, OPERATOR);
+        assert_eq!(meant(&s, None).unwrap_err()[0], OPERATOR);
     }
 }
 
@@ -274,7 +358,10 @@ fn a_pause_is_reported_and_a_second_undo_does_not_undo_the_first() {
     s.lock(APPLICATION, "/app");
     for differences in [2, 0] {
         s.server.time += 3_600_000;
-        let accident = s.server.source().last_accident(&at("/app"), None).unwrap().accident.unwrap();
+        // The first undo's own writes make the second one ask.
+        assert_eq!(meant(&s, None).is_ok(), differences > 0);
+        let deletion = AccidentQuery { op: Some(Op::Delete), ..at("/app") };
+        let accident = s.server.source().last_accident(&deletion, None).unwrap().accident.unwrap();
         let note = "deleted 1 znode before that. To undo that: ringkeeper undo /app --session 0x2 --op delete --since 0x3 --until 0x4";
         assert!(accident.notes_on_nearby("/app")[0].ends_with(note), "{accident:?}");
         let plan = inverse(&s.server.source(), "/app", accident.selection.unwrap(), &Force::Normal);
@@ -311,11 +398,12 @@ fn consumed_jobs_stay_consumed_and_a_private_namesake_stays_private() {
     for path in ["/app", "/app/q", "/app/q/job-0000000001", "/app/cfg", "/app/cfg/a"] {
         s.create(OWNER, path, (b"v".to_vec(), OPEN), false);
     }
-    ["/app/q/job-0000000001", "/app/cfg/a", "/app/cfg"].iter().for_each(|it| s.delete(CULPRIT, it));
+    s.delete(CONSUMER, "/app/q/job-0000000001");
+    ["/app/cfg/a", "/app/cfg"].iter().for_each(|it| s.delete(CULPRIT, it));
     s.create(APPLICATION, "/app/cfg", (Vec::new(), 0), false);
     s.create(APPLICATION, "/app/q/job", (Vec::new(), 0), false);
     s.delete(CONSUMER, "/app/q/job");
-    let set = s.server.source().last_accident(&at("/app"), None).unwrap().accident.unwrap().selection.unwrap();
+    let set = s.server.source().last_accident(&at("/app"), None).unwrap().choices[1].selection.unwrap();
     s.carry_out(&inverse(&s.server.source(), "/app", set, &Force::Normal));
     assert_eq!(Vec::from_iter(s.living.keys()), ["/app", "/app/cfg", "/app/cfg/a", "/app/q"]);
     assert_eq!(s.living["/app/cfg"], (b"v".to_vec(), 0));

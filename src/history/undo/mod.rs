@@ -81,6 +81,7 @@ pub enum Reason {
     DeletedSince,
     DeletedTwice,
     Recreated,
+    OtherType,
 }
 
 impl Reason {
@@ -96,12 +97,15 @@ impl Reason {
             Reason::DeletedSince => "it was deleted since",
             Reason::DeletedTwice => "it was deleted twice, and only its later value comes back",
             Reason::Recreated => "it was created again, empty or more open, and --only-missing changes no znode",
+            Reason::OtherType => {
+                "it was created again with another type, and still differs; only deleting it changes a type"
+            }
         }
     }
 
     /// Whether a persistent znode may still differ afterwards.
     pub fn leaves_a_gap(self) -> bool {
-        matches!(self, Reason::Taken | Reason::Hidden | Reason::HiddenAcl | Reason::Recreated)
+        matches!(self, Reason::Taken | Reason::Hidden | Reason::HiddenAcl | Reason::Recreated | Reason::OtherType)
             || self.can_be_overwritten()
     }
 
@@ -188,6 +192,12 @@ impl Plan {
             {
                 self.left_out.insert(now.path.clone(), Reason::Recreated);
             }
+        }
+    }
+
+    pub fn name_retyped(&mut self, paths: &[String]) {
+        for path in paths {
+            self.left_out.entry(path.clone()).or_insert(Reason::OtherType);
         }
     }
 

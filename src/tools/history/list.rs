@@ -105,11 +105,6 @@ fn row(change: &Change) -> Vec<Cell> {
         "delete" => Style::Red,
         _ => Style::Normal,
     };
-    let users = match &change.writer {
-        None => "unknown".to_owned(),
-        Some(writer) if writer.users.is_empty() => "no login".to_owned(),
-        Some(writer) => writer.users.iter().map(user).collect::<Vec<_>>().join(", "),
-    };
     vec![
         Cell::text(utc(change.time)),
         Cell::text(change.zxid),
@@ -118,8 +113,16 @@ fn row(change: &Change) -> Vec<Cell> {
         change.bytes.map_or(Cell::None, |bytes| Cell::Size(bytes.into())),
         Cell::text(change.session),
         change.writer.as_ref().and_then(|writer| writer.address.as_ref()).map_or(Cell::None, Cell::text),
-        Cell::text(users),
+        Cell::text(users(change)),
     ]
+}
+
+pub(super) fn users(change: &Change) -> String {
+    match &change.writer {
+        None => "unknown".to_owned(),
+        Some(writer) if writer.users.is_empty() => "no login".to_owned(),
+        Some(writer) => writer.users.iter().map(user).collect::<Vec<_>>().join(", "),
+    }
 }
 
 /// A client chooses its name. Quotes keep a name like `x (proven), sasl:root` from passing for two users.

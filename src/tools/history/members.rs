@@ -176,9 +176,13 @@ impl Members {
         })
     }
 
-    /// `None`: there certainly is none. Errors: also if the accident, or a part of it, may lie where no member knows.
-    pub(super) fn last_accident(&self, asked: &AccidentQuery) -> Outcome<Option<Accident>> {
-        type Found = (Option<Accident>, Vec<Stretch>, Vec<String>);
+    /// Without an accident or choices, there certainly is none. Errors: also if the accident, or a part of it, may lie where
+    /// no member knows.
+    pub(super) fn last_accident(&self, asked: &AccidentQuery) -> Outcome<LastAccident> {
+        type Found = (LastAccident, Vec<Stretch>);
+        fn newest(found: &LastAccident) -> Option<&Accident> {
+            found.accident.as_ref().or(found.choices.first())
+        }
         let query = [
             ("path", text(Some(&asked.path))),
             ("deletions", text(Some(asked.op == Some(Op::Delete)))),
@@ -188,21 +192,26 @@ impl Members {
             ("until", text(asked.until)),
         ];
         let ask = |admin: &AdminAddress| {
-            let LastAccident { accident, known } = self.get(admin, "/api/accident", &query, &mut drop)?;
+            let found: LastAccident = self.get(admin, "/api/accident", &query, &mut drop)?;
             // A member refuses a span that it does not know whole.
-            Ok((accident, if asked.since.is_some() { Vec::new() } else { unknown(&known) }, known.caveats))
+            let unknown = if asked.since.is_some() { Vec::new() } else { unknown(&found.known) };
+            Ok((found, unknown))
         };
-        let is_sure = |(accident, unknown, _): &Found| match accident {
+        let is_sure = |(found, unknown): &Found| match newest(found) {
             Some(it) => !it.follows_gap && unknown.iter().all(|gap| gap.through < it.last.zxid),
             None => unknown.is_empty(),
         };
         let merge = |one: Found, other: Found| {
-            let rank = |it: &Accident| (it.last.zxid, !it.follows_gap, it.selection.is_some());
-            (one.0.into_iter().chain(other.0).max_by_key(rank), Stretch::common(&one.1, &other.1), one.2)
+            let rank = |found: &LastAccident| {
+                newest(found).map(|it| (it.last.zxid, found.choices.len(), !it.follows_gap, it.selection.is_some()))
+            };
+            (std::cmp::max_by_key(other.0, one.0, rank), Stretch::common(&one.1, &other.1))
         };
-        let found = self.gather(ask, |it| is_sure(it) && it.0.iter().all(|it| it.selection.is_some()), merge)?;
+        let found =
+            self.gather(ask, |it| is_sure(it) && newest(&it.0).is_none_or(|it| it.selection.is_some()), merge)?;
         let path = self.options.client_path(&asked.path);
-        let why = match &found {
+        let why = match (&found.0.accident, &found.1, &found.0.known.caveats) {
+            _ if !found.0.choices.is_empty() => return Ok(found.0),
             (Some(it), ..) if !is_sure(&found) => {
                 let command = it.selection.map(|set| set.command(self.options.client_path(&it.top)));
                 let advice = command.map(|it| format!("to undo that one, run `{it}`; ")).unwrap_or_default();

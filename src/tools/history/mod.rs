@@ -9,6 +9,7 @@
 //! ```
 
 mod apply;
+mod choice;
 mod list;
 mod members;
 pub(crate) mod offline;

@@ -46,7 +46,10 @@ pub(crate) fn bring_back(
         note(&format!("Into {}:", target.name(ensemble.as_ref())));
         let now = target.read()?;
         znodes.retain(|it| within(path, &it.path).is_some() || now.missing_parents.contains(&it.path));
-        target.make_like(znodes[..].into(), &now)
+        let mut done = target.make_like(znodes[..].into(), &now)?;
+        // They are named. But a backup's user asks only for what is missing, and gets that.
+        done.left_out.retain(|_, why| *why != Reason::Recreated);
+        check_whole(&done)
     });
     ExitCode::from(outcome.map_or_else(|failure| failure.report(), |()| 0))
 }
@@ -152,7 +155,7 @@ impl<'a> Target<'a> {
         Ok(())
     }
 
-    pub fn make_like(&self, then: Subtree<'_>, now: &Living) -> Outcome {
+    pub fn make_like(&self, then: Subtree<'_>, now: &Living) -> Outcome<Plan> {
         let mut shown = plan(then, now.subtree());
         if self.only_missing {
             shown.name_recreated();
@@ -167,7 +170,7 @@ impl<'a> Target<'a> {
             let effect = format!("To do: {}, in {}.", shown.summary(), plural(apply::count(&steps), "transaction"));
             if self.shell.flags.dry_run {
                 note(&effect);
-                return check_whole(&shown);
+                return Ok(shown);
             }
             self.shell.confirm(|| effect)?;
             // Versions alone would miss a new child, a new ACL, and a znode that was deleted and created again.
@@ -184,7 +187,7 @@ impl<'a> Target<'a> {
             }
             note(&format!("Done: {}.", shown.summary()));
         }
-        check_whole(&shown)
+        Ok(shown)
     }
 
     /// A parent that is made up would have to be open to all.

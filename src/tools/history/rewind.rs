@@ -4,16 +4,16 @@ use std::process::ExitCode;
 
 use clap::Args;
 use ringkeeper_history::AccidentQuery;
-use ringkeeper_history::answers::{Accident, Group, Op, Past, Znode};
+use ringkeeper_history::answers::{Accident, Group, Op, Past, Selection, Znode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::undo::{Force, Node, Subtree, contradiction, plan};
 use ringkeeper_wire::base::{SessionId, Zxid};
 
 use super::members::Members;
-use super::preview;
-use super::restore::{Target, check_path};
+use super::restore::{Target, check_path, check_whole};
 use super::source::{Place, READING, Source, moment, note_caveats, point};
 use super::take_back::Undo;
+use super::{choice, preview};
 use crate::operate::with_progress;
 use crate::shell::context::Shell;
 use crate::shell::failure::{Kind, Outcome};
@@ -132,7 +132,7 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
             then.znodes.extend(members.past(parent, Moment::Zxid(then.zxid), Some(0))?.znodes);
         }
     }
-    target.make_like((&then).into(), &now)
+    check_whole(&target.make_like((&then).into(), &now)?)
 }
 
 /// Narrows the target to what the last accident has touched, and tells of that.
@@ -141,7 +141,14 @@ fn aim_at_accident(shell: &Shell, args: &UndoArgs, members: &Members, target: &m
     let (session, op) = (args.session, args.op.or(args.only_missing.then_some(Op::Delete)));
     let query = AccidentQuery { path: target.path.clone(), session, op, since: since?, until: until?, around: None };
     let path = shell.options.client_path(&query.path);
-    let Some(accident) = with_progress(READING, || members.last_accident(&query))? else {
+    let mut found = with_progress(READING, || members.last_accident(&query))?;
+    if !found.choices.is_empty() {
+        let Selection { session, op, after, through } = choice::pick(shell, &found, path)?;
+        let [since, until] = [after, through].map(|it| Some(Moment::Zxid(it)));
+        let picked = AccidentQuery { session: Some(session), op, since, until, ..query.clone() };
+        found = with_progress(READING, || members.last_accident(&picked))?;
+    }
+    let Some(accident) = found.accident else {
         let none = match args.session.is_some() || args.op.is_some() {
             true => format!("no such change at or below {path}"),
             false => format!("no deletion at or below {path}, and no other change of it to undo"),

@@ -53,7 +53,8 @@ impl<'a> Undo<'a> {
     fn plan(&self) -> Outcome<(Plan, Vec<String>)> {
         let mut now = self.target.read()?;
         self.parents().try_for_each(|parent| self.target.read_into(&mut now, parent, Some(0)))?;
-        let plan = reverse(&self.lost.reversals, &self.lost.hidden, now.subtree(), &self.force);
+        let mut plan = reverse(&self.lost.reversals, &self.lost.hidden, now.subtree(), &self.force);
+        plan.name_retyped(&self.lost.retyped);
         let Living { missing_parents, .. } = now;
         Ok((plan, missing_parents))
     }

@@ -6,7 +6,7 @@ import { age, date, historyUrl, plain, treeUrl } from '../format.js';
 import { Asked, Card, Choice, Dialog, Facts, Filter, Heading, Manual, Notice, Table } from '../parts.js';
 import { Operation, Who, changeColumns, useChanges, zxidPlus } from '../past/changes.js';
 import { Difference } from '../past/difference.js';
-import { Undo } from '../past/undo.js';
+import { Pick, Undo } from '../past/undo.js';
 import { Crumbs } from '../tree/crumbs.js';
 
 /** @import { Change, Changes, Column, Content, PageProps } from '../types.js' */
@@ -54,6 +54,7 @@ function List({ path, subtree, isWritable }) {
           ${undo(last, 'Bring it back')}
         </div>`}
       ${it.known.caveats.map(caveat => html`<${Notice} tone="warning">${plain(caveat)}<//>`)}
+      ${it.changes.length > 0 && html`<p><button onClick=${() => setDialog({ Form: Pick })}>Find the accident</button></p>`}
       <${Card} title="Changes" aside=${it.known.from && `Known since ${it.known.from.time > 0 ? date(it.known.from.time) : 'the tree was new'}`}>
         <${Table} label="Changes" columns=${columns} rows=${it.changes} keyOf=${keyOf} empty=${it.has_more ? 'None on this page that you may see.' : 'No change that you may see is known.'} />
         ${(it.has_more || pages.length > 0) && html`
@@ -65,7 +66,7 @@ function List({ path, subtree, isWritable }) {
   };
   return html`
     <${Asked} for=${changes}>${show}<//>
-    ${dialog && html`<${dialog.Form} change=${dialog.change} isWritable=${isWritable} onClose=${() => (setDialog(), setRound(round + 1))} />`}`;
+    ${dialog && html`<${dialog.Form} path=${path} change=${dialog.change} isWritable=${isWritable} onClose=${() => (setDialog(), setRound(round + 1))} />`}`;
 }
 
 /** @param {Change} it */

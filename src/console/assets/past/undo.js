@@ -2,8 +2,9 @@
 
 import { html, useState } from '../vendor/preact.js';
 import { get, post, usePoll } from '../api.js';
-import { count, plain, plural, treeUrl } from '../format.js';
+import { count, date, plain, plural, treeUrl } from '../format.js';
 import { Asked, Badge, Dialog, Notice } from '../parts.js';
+import { Who } from './changes.js';
 import { Difference } from './difference.js';
 
 /** @import { Change, Content, Known } from '../types.js' */
@@ -46,11 +47,11 @@ const show = ({ accident, differences, left_out, warnings, transactions, known }
   ${transactions > 1 && html`<p class="soft">It takes ${transactions} transactions, so clients can see a state in between.</p>`}
   ${[...warnings, ...known.caveats].map(it => html`<${Notice} tone="warning">${plain(it)}<//>`)}`;
 
-/** @param {{ change: Change, isWritable: boolean, onClose: () => void }} props */
-export function Undo({ change, isWritable, onClose }) {
+/** @param {{ change: Change, span?: { since: string, until: string }, isWritable: boolean, onClose: () => void }} props */
+export function Undo({ change, span, isWritable, onClose }) {
   const { path, session, op, zxid } = change;
   const [overwrites, setOverwrites] = useState(false);
-  const asked = { path, session, op, around: zxid, overwrite: String(overwrites) };
+  const asked = { path, session, op, ...(span ?? { around: zxid }), overwrite: String(overwrites) };
   const plan = usePoll(() => get('undo', asked), asked.overwrite, 0);
   /** @type {Plan['left_out']} */
   const leftOut = plan.data?.left_out ?? [];
@@ -72,4 +73,31 @@ export function Undo({ change, isWritable, onClose }) {
       ${!isWritable && plan.data && html`
         <${Notice} tone="note">This console is read-only. In a terminal: <code>${plain(plan.data.accident.command)}</code><//>`}
     <//>`;
+}
+
+/** @typedef {{ last: Change, path: string, deed: string, command: string, selection: { after: string, through: string } }} Run */
+
+/**
+ * Lists the runs that may be the accident, and opens the undo of the one that the user picks.
+ * @param {{ path: string, isWritable: boolean, onClose: () => void }} props
+ */
+export function Pick({ path, isWritable, onClose }) {
+  const [run, setRun] = useState();
+  const found = usePoll(() => get('undo', { path }), path, 0);
+  if (run) {
+    const span = { since: run.selection.after, until: run.selection.through };
+    return html`<${Undo} change=${{ ...run.last, path: run.path }} span=${span} isWritable=${isWritable} onClose=${onClose} />`;
+  }
+  /** @param {{ choices: Run[], unlisted: number }} answer */
+  const list = ({ choices, unlisted }) => html`
+    ${choices.length === 0 && html`<p>This member knows no deletion, new value or new ACL here.</p>`}
+    <ol>${choices.map(it => html`
+      <li>
+        <p>${date(it.last.time)}: <strong>${it.deed}</strong> at or below <span class="mono">${plain(it.path)}</span></p>
+        <div>By <${Who} change=${it.last} /></div>
+        <p><code>${plain(it.command)}</code></p>
+        <p><button type="button" onClick=${() => setRun(it)}>Preview</button></p>
+      </li>`)}</ol>
+    ${unlisted > 0 && html`<p>Not shown: ${count(unlisted)} more. Open the history of a deeper path.</p>`}`;
+  return html`<${Dialog} title="Which change was the accident?" kind="wider" onClose=${onClose}><${Asked} for=${found}>${list}<//><//>`;
 }
