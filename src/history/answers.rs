@@ -215,9 +215,8 @@ pub struct LastAccident {
     /// In place of an accident: the runs among which the operator has to choose, the newest first.
     #[serde(default)]
     pub choices: Vec<Accident>,
-    /// How many more runs compete. The list has a bound, and ACLs hide runs.
-    #[serde(default)]
-    pub unlisted: usize,
+    /// How many more runs compete. The list has a bound, and ACLs hide runs. `None` before release 0.5.0.
+    pub unlisted: Option<usize>,
     pub known: Known,
 }
 

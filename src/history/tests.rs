@@ -453,9 +453,7 @@ fn a_whole_deletion_is_chosen_beside_routine_and_listed_beside_a_rival() {
     assert_eq!(found(&server), deletion);
     let written = server.set("/t");
     assert_eq!(found(&server), (None, vec![written, deleted[0]]));
-    (0..10).for_each(|_| _ = server.set("/t"));
-    assert_eq!(found(&server), deletion);
     let (file, offset) = server.batch_of(deleted[0]);
     file[offset + 110] ^= 1;
-    assert!(server.source().last_accident(&at("/t"), None).unwrap().accident.unwrap().follows_gap);
+    assert!(server.source().last_accident(&at("/t/a"), None).unwrap().accident.unwrap().follows_gap);
 }

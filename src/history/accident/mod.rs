@@ -12,7 +12,7 @@ use walk::{Met, Walk};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Accident, Change, Group, Known, LastAccident, Op, Selection};
+use crate::answers::{Accident, Group, Known, LastAccident, Op, Selection};
 use crate::bounds::is_within;
 use crate::error::{Error, Start};
 use crate::moment::Moment;
@@ -24,7 +24,7 @@ const PAUSE_MS: i64 = 10_000;
 /// How far around an accident other changes are looked at.
 const NEARBY_MS: i64 = 600_000;
 const CHANGES_BEFORE_MAX: usize = 1_000_000;
-/// A list has so many of the newest runs, and as many of the largest others.
+/// A list has so many of the newest runs, and as many others: deletions and ACL changes first, by size.
 const LISTED: usize = 15;
 
 #[derive(Clone, Debug, Default)]
@@ -37,22 +37,6 @@ pub struct AccidentQuery {
     pub until: Option<Moment>,
     /// With a session: this transaction, and those that belong to it.
     pub around: Option<Zxid>,
-}
-
-impl AccidentQuery {
-    fn admits(&self, session: SessionId, op: Op) -> bool {
-        self.session.is_none_or(|it| it == session) && self.op.is_none_or(|it| it == op)
-    }
-}
-
-impl Group {
-    fn ending_with(&Change { session, zxid, .. }: &Change, op: Op) -> Group {
-        Group { selection: Selection { session, op: Some(op), after: zxid, through: zxid }, changes: 0 }
-    }
-
-    fn add(&mut self, older: Zxid) {
-        (self.selection.after, self.changes) = (Zxid(older.0 - 1), self.changes + 1);
-    }
 }
 
 /// Makes `top` the nearest znode that also has `path` at or below it.
@@ -89,10 +73,12 @@ impl Walk<'_> {
                 }
             }
             if change.session == selection.session && (op != Op::Create || change.zxid > selection.after) {
-                let new = (Group::ending_with(&change, op), change.time);
+                let own = Selection { op: Some(op), through: change.zxid, ..selection };
+                let new = (Group { selection: own, changes: 0 }, change.time);
                 let near = nearby.entry((change.zxid > selection.through, op)).or_insert(new);
                 *near = (if near.1.0.saturating_sub(change.time.0) > NEARBY_MS { new.0 } else { near.0 }, change.time);
-                near.0.add(change.zxid);
+                near.0.selection.after = Zxid(change.zxid.0 - 1);
+                near.0.changes += 1;
             }
             true
         })?;
@@ -129,10 +115,11 @@ impl Walk<'_> {
         // An undo of one creation must not delete what its session created next.
         let run =
             found.first().and_then(|it| it.selection).filter(|it| it.op != Some(Op::Create) || query.around.is_none());
-        match run.or(query.session.zip(query.around).map(alone)) {
-            Some(selection) if !asks => Ok((Vec::from_iter(self.describe(selection, is_all)?), false)),
-            _ => Ok((found, asks)),
-        }
+        let chosen = run.or(query.session.zip(query.around).map(alone));
+        let Some(selection) = chosen.filter(|_| !asks) else { return Ok((found, asks)) };
+        let mut accident = Vec::from_iter(self.describe(selection, is_all)?);
+        accident.iter_mut().zip(found).for_each(|(it, run)| it.nearby.extend(run.nearby));
+        Ok((accident, false))
     }
 
     /// Errors: also if a part of the span is unknown.
@@ -170,7 +157,7 @@ impl Source<'_> {
             None => walk.search(query, why == Start::Created)?,
         };
         let count = found.len();
-        found[LISTED.min(count)..].sort_by_key(|it| Reverse((it.changes, it.last.op == "delete")));
+        found[LISTED.min(count)..].sort_by_key(|it| Reverse((it.last.op != "setData", it.changes)));
         found.truncate(2 * LISTED);
         found.sort_by_key(|it| Reverse(it.last.zxid));
         let mut shown = Vec::from_iter(found.iter().map(|it| it.last.clone()));
@@ -186,8 +173,10 @@ impl Source<'_> {
             forgets.then(|| format!("ringkeeper.historyForget hides some of the changes below {path}.")),
         );
         // Commands before release 0.5.0 show only this.
-        caveats.extend(asks.then(|| "Several changes may be meant: `undo` of release 0.5.0 lists them.".to_owned()));
-        let (unlisted, known) = (count - found.len(), Known { from: Some(from), caveats, gaps: walk.gaps });
+        caveats.extend(
+            asks.then(|| "several changes may be meant: give --op or --session, or use release 0.5.0".to_owned()),
+        );
+        let (unlisted, known) = (Some(count - found.len()), Known { from: Some(from), caveats, gaps: walk.gaps });
         Ok(LastAccident { accident: found.pop_if(|_| !asks), choices: found, unlisted, known })
     }
 }

@@ -1,21 +1,27 @@
 //! Groups changes into runs, and finds those that the operator may mean. deploy/manual/deleted.md states the rule.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::ptr::eq;
 
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 
 use super::walk::Met;
-use super::{AccidentQuery, CHANGES_BEFORE_MAX, PAUSE_MS, widen};
+use super::{AccidentQuery, CHANGES_BEFORE_MAX, NEARBY_MS, PAUSE_MS, widen};
 use crate::answers::{Accident, Op, Selection};
 use crate::undo::sequence;
 
 /// A session that writes a znode so often without a pause keeps it busy.
 const BUSY_WRITES: usize = 10;
-/// Applications write values all the time, so a shorter pause ends a run of those.
-const VALUE_PAUSE_MS: i64 = 2000;
+const PASSED_OVER_MAX: usize = 3;
 /// Bounds on memory.
 const PATHS_MAX: usize = 200_000;
 const RUNS_MAX: usize = 10_000;
+
+/// Applications write values all the time, so a shorter pause ends a run of those.
+fn pause_ms(op: Op) -> i64 {
+    if op == Op::SetData { 2000 } else { PAUSE_MS }
+}
 
 struct Run {
     accident: Accident,
@@ -27,12 +33,15 @@ struct Run {
     filled: Option<Zxid>,
     is_queue: bool,
     deletes_path: bool,
+    born: Zxid,
+    /// How many of the values and ACLs that it changed were put back next, and how many it has put back.
+    undone: usize,
+    undoes: usize,
 }
 
 /// A session's deletions of sequential znodes, or its writes to one znode.
 struct Habit {
     first: Zxid,
-    last: Zxid,
     began: WallMs,
     /// The creation of the youngest znode that it deleted.
     born: Zxid,
@@ -41,14 +50,19 @@ struct Habit {
     has_paused: bool,
 }
 
+/// A value or an ACL as a change has left it, and that change's run.
+type Written = Option<(u64, Option<usize>)>;
+
 #[derive(Default)]
 pub(super) struct Runs {
     /// The newest first.
     all: Vec<Run>,
     open: BTreeMap<(SessionId, Op), usize>,
     habits: BTreeMap<(SessionId, Option<u64>), Habit>,
-    /// The last creation of a path: when, by whom, and whether with a value.
-    created: BTreeMap<u64, (Zxid, SessionId, bool)>,
+    /// The last creation of a path.
+    created: BTreeMap<u64, (Zxid, SessionId)>,
+    /// The next two changes of a path's value (0) or ACL (1).
+    later: BTreeMap<(u64, usize), [Written; 2]>,
     paths: usize,
     is_partial: bool,
     /// The newest run that is certainly no routine, and the number of changes before it.
@@ -61,20 +75,33 @@ impl Runs {
         let (change, has_value) = (&met.change, met.change.bytes > Some(0));
         if let Some((at, before)) = &mut self.anchor {
             *before += 1;
-            let is_over = self.all[*at].began.0.saturating_sub(change.time.0) > PAUSE_MS;
-            if is_over && (self.all[*at].deletes_path || query.around.is_some() || *before > CHANGES_BEFORE_MAX) {
+            let earlier_ms = self.all[*at].began.0.saturating_sub(change.time.0);
+            let is_settled = query.around.is_some() || self.all[*at].deletes_path && earlier_ms > NEARBY_MS;
+            if earlier_ms > PAUSE_MS && (is_settled || *before > CHANGES_BEFORE_MAX) {
                 return false;
             }
         }
+        let is_wanted = query.session.is_none_or(|it| it == change.session) && query.op.is_none_or(|it| it == met.op);
+        let mut run = None;
         if met.op == Op::Create && query.op != Some(Op::Create) {
             if self.created.len() < PATHS_MAX {
-                self.created.entry(met.hash).or_insert((change.zxid, change.session, has_value));
+                self.created.entry(met.hash).or_insert((change.zxid, change.session));
             }
             if let Some(at) = self.open.get(&(change.session, Op::Delete)).filter(|_| has_value) {
                 self.all[*at].filled = Some(change.zxid);
             }
-        } else if query.admits(change.session, met.op) && (query.around.is_some() || !self.note_habit(&met)) {
-            self.extend(met, query);
+        } else if is_wanted && (query.around.is_some() || !self.note_habit(&met)) {
+            run = self.extend(&met, query);
+        }
+        for (part, content) in met.parts.into_iter().enumerate() {
+            let has_room = self.later.len() < PATHS_MAX || self.later.contains_key(&(met.hash, part));
+            let Some(content) = content.filter(|_| has_room) else { continue };
+            let later = self.later.entry((met.hash, part)).or_default();
+            if let [Some((_, changer)), Some((_, restorer))] = [later[0], later[1].filter(|it| it.0 == content)] {
+                changer.inspect(|at| self.all[*at].undone += 1);
+                restorer.inspect(|at| self.all[*at].undoes += 1);
+            }
+            *later = [Some((content, run)), later[0]];
         }
         true
     }
@@ -86,7 +113,7 @@ impl Runs {
         if !has_room || !(*op == Op::SetData || *op == Op::Delete && sequence(&change.path).is_some()) {
             return false;
         }
-        let new = Habit { first: zxid, last: zxid, began: change.time, born: *born, streak: 0, has_paused: false };
+        let new = Habit { first: zxid, began: change.time, born: *born, streak: 0, has_paused: false };
         let habit = self.habits.entry(key).or_insert(new);
         habit.has_paused |= habit.began.0.saturating_sub(change.time.0) > PAUSE_MS;
         habit.streak += usize::from(!habit.has_paused);
@@ -94,13 +121,13 @@ impl Runs {
         *op == Op::SetData && habit.streak > BUSY_WRITES
     }
 
-    fn extend(&mut self, Met { change, op, hash, .. }: Met, query: &AccidentQuery) {
+    fn extend(&mut self, &Met { ref change, op, hash, born, .. }: &Met, query: &AccidentQuery) -> Option<usize> {
         let (key, is_queue) = ((change.session, op), op == Op::Delete && sequence(&change.path).is_some());
         let may_be_routine = is_queue || op == Op::SetData;
         let goes_on = |run: &Run| {
             // Lock recipes recreate parents, so a second deletion counts only after the session has stored something.
             let is_repeat = |later: &Zxid| op != Op::Delete || run.filled.is_some_and(|it| it < *later);
-            run.began.0.saturating_sub(change.time.0) <= if op == Op::SetData { VALUE_PAUSE_MS } else { PAUSE_MS }
+            run.began.0.saturating_sub(change.time.0) <= pause_ms(op)
                 && (change.zxid == run.accident.first || !run.paths.get(&hash).is_some_and(is_repeat))
         };
         if !self.open.get(&key).is_some_and(|at| goes_on(&self.all[*at])) {
@@ -108,7 +135,7 @@ impl Runs {
                 *self = Runs::default();
             } else if self.all.len() >= if may_be_routine { RUNS_MAX } else { 2 * RUNS_MAX } {
                 self.is_partial = true;
-                return;
+                return None;
             }
             self.open.insert(key, self.all.len());
             let (accident, paths) = (Accident::ending_with(change.clone()), BTreeMap::new());
@@ -120,6 +147,9 @@ impl Runs {
                 filled: None,
                 is_queue,
                 deletes_path: false,
+                born,
+                undone: 0,
+                undoes: 0,
             });
         }
         let at = self.open[&key];
@@ -133,8 +163,9 @@ impl Runs {
         run.deletes_path |= op == Op::Delete && change.path == query.path;
         run.is_queue &= is_queue && !run.deletes_path;
         widen(&mut run.accident.top, &change.path);
-        (run.began, run.accident.first) = (change.time, change.zxid);
+        (run.began, run.accident.first, run.born) = (change.time, change.zxid, run.born.max(born));
         run.accident.changes += 1;
+        Some(at)
     }
 
     /// Since when the run's session takes jobs as they arrive, or keeps all of the run's znodes busy.
@@ -143,23 +174,32 @@ impl Runs {
         let busy = |path: &u64| habit(Some(*path)).filter(|it| it.streak >= BUSY_WRITES).map(|it| it.began);
         match run.key.1 {
             Op::SetData if run.paths.len() == run.accident.changes => run.paths.keys().map(busy).min().flatten(),
-            _ => habit(None).filter(|it| run.is_queue && it.born > it.first).map(|it| it.began),
+            _ if !run.is_queue || run.accident.changes > 1 && run.born < run.accident.first => None,
+            _ => habit(None).filter(|it| it.born > it.first).map(|it| it.began),
         }
     }
 
-    fn competes(&self, run: &Run, newest: &Run) -> bool {
-        let (end, is_older) = (&newest.accident.last, run.accident.last.zxid < newest.accident.last.zxid);
-        let queue = self.habits.get(&(run.key.0, None)).filter(|_| run.is_queue && !newest.is_queue);
-        let is_routine = self.routine_since(run).is_some_and(|it| it.0 <= end.time.0.saturating_add(PAUSE_MS))
-            || queue.is_some_and(|it| it.first < end.zxid && (end.zxid < it.last || newest.key.1 == Op::Delete));
-        if !is_older {
-            return !is_routine || newest.key.1 == Op::SetAcl;
+    fn competes(&self, run: &Run, chosen: &Run) -> bool {
+        let ((session, op), changes, end) = (run.key, run.accident.changes, &chosen.accident.last);
+        let is_newer = run.accident.last.zxid > end.zxid;
+        let was_consuming = run.is_queue && !chosen.is_queue && run.accident.first < end.zxid;
+        let is_routine = self.routine_since(run).is_some_and(|it| it.0 <= end.time.0.saturating_add(pause_ms(op)))
+            || was_consuming && (is_newer || chosen.key.1 == Op::Delete);
+        let is_covered = run.paths.len() == changes && run.paths.keys().all(|it| chosen.paths.contains_key(it));
+        if is_newer {
+            let creator = |path| self.created.get(path).filter(|it| it.0 > chosen.accident.first).map(|it| it.1);
+            let is_in_ruins = chosen.deletes_path
+                && is_covered
+                && op == Op::SetData
+                && session != end.session
+                && run.paths.keys().all(|it| creator(it) == Some(session))
+                && chosen.paths.keys().any(|it| creator(it).is_none());
+            return !(is_routine || is_in_ruins) || chosen.key.1 == Op::SetAcl;
         }
-        let is_replaced = run.key.1 == newest.key.1 && run.paths.keys().all(|it| newest.paths.contains_key(it));
-        let back =
-            run.paths.iter().map(|(path, at)| self.created.get(path).filter(|it| it.0 > *at && it.1 != end.session));
-        let is_undone = run.key.1 == Op::Delete && back.clone().all(|it| it.is_some()) && back.flatten().any(|it| it.2);
-        !(is_routine || newest.deletes_path || run.paths.len() == run.accident.changes && (is_replaced || is_undone))
+        let is_replaced = is_covered && matches!((op, chosen.key.1), (_, Op::Delete) | (Op::SetData, Op::SetData));
+        let is_undone =
+            if op == Op::Delete { run.undone == 2 * changes } else { run.undone.max(run.undoes) == changes };
+        !(is_routine || chosen.deletes_path || is_replaced || is_undone)
     }
 
     /// The runs that may be meant, the newest first, and whether the operator has to choose.
@@ -171,14 +211,27 @@ impl Runs {
         if query.around.is_some() {
             return (Vec::from_iter(self.anchor.map(|(at, _)| told(&self.all[at]))), false);
         }
-        let Some(newest) = self.all.iter().min_by_key(|it| (self.routine_since(it).is_some(), it.is_queue)) else {
-            return (Vec::new(), false);
-        };
-        let found = self.all.iter().filter(|it| std::ptr::eq(*it, newest) || self.competes(it, newest));
-        let found = Vec::from_iter(found.map(told));
-        let is_named = query.session.is_some() || !newest.is_queue && newest.accident.top == query.path;
-        let is_doubtful = self.is_partial && !newest.deletes_path || self.routine_since(newest).is_some() && !is_named;
-        let asks = found.len() > 1 || is_doubtful;
-        (found, asks)
+        let rivals =
+            |chosen: &Run| Vec::from_iter(self.all.iter().filter(|it| !eq(*it, chosen) && self.competes(it, chosen)));
+        let deletion = self.all.iter().find(|it| it.deletes_path).filter(|it| rivals(it).is_empty());
+        let newest = || self.all.iter().min_by_key(|it| (self.routine_since(it).is_some(), it.is_queue));
+        let Some(chosen) = deletion.or_else(newest) else { return (Vec::new(), false) };
+        let mut found = Vec::from_iter(rivals(chosen).into_iter().chain([chosen]).map(told));
+        found.sort_by_key(|it| Reverse(it.last.zxid));
+        let is_named = query.session.is_some() || !chosen.is_queue && chosen.accident.top == query.path;
+        let is_undo = chosen.key.1 != Op::Delete && chosen.undoes == chosen.accident.changes;
+        if found.len() > 1
+            || is_undo
+            || self.is_partial && deletion.is_none()
+            || self.routine_since(chosen).is_some() && !is_named
+        {
+            return (found, true);
+        }
+        let is_near =
+            |it: &&Run| it.key.0 != chosen.key.0 && chosen.began.0.saturating_sub(it.accident.last.time.0) <= NEARBY_MS;
+        found[0].nearby.extend(self.all.iter().filter(is_near).filter_map(|it| told(it).group()));
+        found[0].nearby.sort_by_key(|it| Reverse(it.changes));
+        found[0].nearby.truncate(PASSED_OVER_MAX);
+        (found, false)
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct Met {
     pub op: Op,
     /// Stands for the path in tables.
     pub hash: u64,
+    /// Hashes of the value and of the ACL, if it writes them.
+    pub parts: [Option<u64>; 2],
     /// When a deleted znode was created, if that was shortly before. Else zero.
     pub born: Zxid,
     is_ephemeral: bool,
@@ -29,11 +31,19 @@ pub(super) struct Met {
 
 impl Met {
     fn of(write: &Write<'_>, header: &TxnHeader) -> Option<Met> {
+        let hasher = BuildHasherDefault::<DefaultHasher>::default();
+        let value = |data: Option<&[u8]>| data.map_or(u64::MAX, |it| crc32c::crc32c(it).into());
         Some(Met {
+            parts: match write.txn {
+                Txn::Create { data, acl, .. } => [Some(value(data.as_deref())), Some(hasher.hash_one(&**acl))],
+                Txn::SetData { data, .. } => [Some(value(data.as_deref())), None],
+                Txn::SetAcl { acl, .. } => [None, Some(hasher.hash_one(&**acl))],
+                _ => [Some(u64::MAX - 1); 2],
+            },
             op: write.client_op().filter(|_| header.session != SessionId::NONE)?,
             born: Zxid::ZERO,
             change: write.change(header),
-            hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(write.path),
+            hash: hasher.hash_one(write.path),
             is_ephemeral: matches!(write.txn, Txn::Create { kind: CreateKind::Plain { ephemeral: true, .. }, .. }),
         })
     }

@@ -343,6 +343,21 @@ fn locks_consumers_and_undone_runs_raise_no_question_but_an_emptied_queue_does()
 }
 
 #[test]
+fn an_undo_is_not_undone_unasked_and_a_write_in_the_ruins_is_no_rival() {
+    let mut s = story(1);
+    ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), 0), false));
+    s.set_acl(CULPRIT, "/app/a", list(OPEN));
+    s.set_acl(OPERATOR, "/app/a", list(0));
+    assert_eq!(meant(&s, None), Err(vec![OPERATOR]));
+    s.set(CULPRIT, "/app/b", Vec::new());
+    assert_eq!(meant(&s, None), Ok(CULPRIT));
+    ["/app/b", "/app/a", "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
+    s.ensure(APPLICATION, "/app/a");
+    s.set(APPLICATION, "/app/a", b"alive".to_vec());
+    assert_eq!(meant(&s, None), Ok(CULPRIT));
+}
+
+#[test]
 fn the_oracle_objects_to_a_return_to_one_moment() {
     let wrong = (0..100).filter(|seed| run(*seed, Op::Delete, one_moment).is_err()).count();
     assert!((30..100).contains(&wrong), "{wrong}");

@@ -50,8 +50,8 @@ fn show(shell: &Shell, found: &LastAccident, path: &str) -> Outcome {
         note(&format!("    by session {} from {address}; user: {}", last.session, users(last)));
         note(&format!("    {command}"));
     }
-    if found.unlisted > 0 {
-        note(&format!("Not shown: {}. Name a deeper path, --op or --session.", plural(found.unlisted, "other run")));
+    if let Some(unlisted @ 1..) = found.unlisted {
+        note(&format!("Not shown: {}. Name a deeper path, --op or --session.", plural(unlisted, "other run")));
     }
     if !found.known.gaps.is_empty() {
         note("This member's history has a gap, so a change may be missing from the list.");

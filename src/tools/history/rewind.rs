@@ -167,6 +167,17 @@ fn aim_at_accident(shell: &Shell, args: &UndoArgs, members: &Members, target: &m
     };
     note(&format!("Session {} {what}, {}, from zxid {first} on.", last.session, ago(last.time)));
     accident.notes_on_nearby(path).iter().for_each(|it| note(it));
+    // A member of release 0.4.0 guesses where it should ask.
+    let is_contested = |set: &Selection| {
+        set.op == Some(Op::SetAcl) && op.is_none()
+            || accident.nearby.iter().any(|it| it.selection.through > last.zxid && it.selection.op != Some(Op::Create))
+    };
+    if let Some(set) = selection.filter(|it| found.unlisted.is_none() && query.since.is_none() && is_contested(it)) {
+        return Err(Kind::Other.because(format!(
+            "a member of release 0.4.0 has guessed this; nothing was changed; if you mean it, run `{}` [RK8024]",
+            set.command(top)
+        )));
+    }
     if *deleted_before > accident.nearby.iter().map(|it| it.changes).sum() && query.since.is_none() {
         note(&format!(
             "warning: other sessions deleted {} just before that. To bring these back, too, find the first with \
