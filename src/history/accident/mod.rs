@@ -4,7 +4,6 @@ mod runs;
 mod walk;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use runs::Runs;
@@ -12,7 +11,7 @@ use walk::{Met, Walk};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Accident, Group, Known, LastAccident, Op, Selection};
+use crate::answers::{Accident, Known, LastAccident, Op, Selection};
 use crate::bounds::is_within;
 use crate::error::{Error, Start};
 use crate::moment::Moment;
@@ -49,8 +48,6 @@ impl Walk<'_> {
     /// `is_all`: nothing happened before the history's beginning.
     fn describe(&mut self, selection: Selection, is_all: bool) -> Result<Option<Accident>, Error> {
         let (mut found, mut began, mut met_before) = (None::<Accident>, WallMs(0), 0);
-        // By kind, and by whether they come later. With the time of the oldest.
-        let mut nearby = BTreeMap::<(bool, Op), (Group, WallMs)>::new();
         // The change that shows where the accident begins.
         let mut before = None;
         self.back(&mut |Met { change, op, .. }| {
@@ -68,17 +65,7 @@ impl Walk<'_> {
                 before = before.or((earlier_ms > PAUSE_MS || is_origin).then_some(change.zxid));
                 accident.deleted_before += usize::from(before.is_none() && op == Op::Delete);
                 met_before += 1;
-                if earlier_ms > NEARBY_MS || met_before > CHANGES_BEFORE_MAX {
-                    return false;
-                }
-            }
-            if change.session == selection.session && (op != Op::Create || change.zxid > selection.after) {
-                let own = Selection { op: Some(op), through: change.zxid, ..selection };
-                let new = (Group { selection: own, changes: 0 }, change.time);
-                let near = nearby.entry((change.zxid > selection.through, op)).or_insert(new);
-                *near = (if near.1.0.saturating_sub(change.time.0) > NEARBY_MS { new.0 } else { near.0 }, change.time);
-                near.0.selection.after = Zxid(change.zxid.0 - 1);
-                near.0.changes += 1;
+                return before.is_none() && met_before <= CHANGES_BEFORE_MAX;
             }
             true
         })?;
@@ -88,8 +75,6 @@ impl Walk<'_> {
         let is_one_write = accident.changes == 1 && selection.op != Some(Op::Delete);
         accident.follows_gap =
             !is_one_write && end.is_some_and(|end| !self.was_reached_by(end, WallMs(began.0.saturating_sub(PAUSE_MS))));
-        nearby.retain(|_, (_, time)| time.0.saturating_sub(accident.last.time.0) <= NEARBY_MS);
-        accident.nearby = nearby.into_values().map(|(group, _)| group).collect();
         accident.selection =
             Some(Selection { after: Zxid(accident.first.0 - 1), through: accident.last.zxid, ..selection });
         Ok(Some(accident))
@@ -118,7 +103,7 @@ impl Walk<'_> {
         let chosen = run.or(query.session.zip(query.around).map(alone));
         let Some(selection) = chosen.filter(|_| !asks) else { return Ok((found, asks)) };
         let mut accident = Vec::from_iter(self.describe(selection, is_all)?);
-        accident.iter_mut().zip(found).for_each(|(it, run)| it.nearby.extend(run.nearby));
+        accident.iter_mut().zip(found).for_each(|(it, run)| it.nearby = run.nearby);
         Ok((accident, false))
     }
 

@@ -13,7 +13,7 @@ use crate::undo::sequence;
 
 /// A session that writes a znode so often without a pause keeps it busy.
 const BUSY_WRITES: usize = 10;
-const PASSED_OVER_MAX: usize = 3;
+const PASSED_OVER_MAX: usize = 5;
 /// Bounds on memory.
 const PATHS_MAX: usize = 200_000;
 const RUNS_MAX: usize = 10_000;
@@ -76,7 +76,7 @@ impl Runs {
         if let Some((at, before)) = &mut self.anchor {
             *before += 1;
             let earlier_ms = self.all[*at].began.0.saturating_sub(change.time.0);
-            let is_settled = query.around.is_some() || self.all[*at].deletes_path && earlier_ms > NEARBY_MS;
+            let is_settled = (query.around.is_some() || self.all[*at].deletes_path) && earlier_ms > NEARBY_MS;
             if earlier_ms > PAUSE_MS && (is_settled || *before > CHANGES_BEFORE_MAX) {
                 return false;
             }
@@ -208,8 +208,16 @@ impl Runs {
             let (after, through) = (Zxid(accident.first.0 - 1), accident.last.zxid);
             Accident { selection: Some(Selection { session, op: Some(op), after, through }), ..accident.clone() }
         };
+        let with_nearby = |chosen: &Run| {
+            let floor = chosen.began.0.saturating_sub(NEARBY_MS);
+            let near = self.all.iter().filter(|it| !eq(*it, chosen) && it.accident.last.time.0 >= floor);
+            let mut nearby = Vec::from_iter(near.filter_map(|it| told(it).group()));
+            nearby.sort_by_key(|it| (it.selection.session != chosen.key.0, Reverse(it.changes)));
+            nearby.truncate(PASSED_OVER_MAX);
+            Accident { nearby, ..told(chosen) }
+        };
         if query.around.is_some() {
-            return (Vec::from_iter(self.anchor.map(|(at, _)| told(&self.all[at]))), false);
+            return (Vec::from_iter(self.anchor.map(|(at, _)| with_nearby(&self.all[at]))), false);
         }
         let rivals =
             |chosen: &Run| Vec::from_iter(self.all.iter().filter(|it| !eq(*it, chosen) && self.competes(it, chosen)));
@@ -227,11 +235,6 @@ impl Runs {
         {
             return (found, true);
         }
-        let is_near =
-            |it: &&Run| it.key.0 != chosen.key.0 && chosen.began.0.saturating_sub(it.accident.last.time.0) <= NEARBY_MS;
-        found[0].nearby.extend(self.all.iter().filter(is_near).filter_map(|it| told(it).group()));
-        found[0].nearby.sort_by_key(|it| Reverse(it.changes));
-        found[0].nearby.truncate(PASSED_OVER_MAX);
-        (found, false)
+        (vec![with_nearby(chosen)], false)
     }
 }
