@@ -197,8 +197,7 @@ impl Runs {
             return !(is_routine || is_in_ruins) || chosen.key.1 == Op::SetAcl;
         }
         let is_replaced = is_covered && matches!((op, chosen.key.1), (_, Op::Delete) | (Op::SetData, Op::SetData));
-        let is_undone =
-            if op == Op::Delete { run.undone == 2 * changes } else { run.undone.max(run.undoes) == changes };
+        let is_undone = run.undone == if op == Op::Delete { 2 * changes } else { changes };
         !(is_routine || chosen.deletes_path || is_replaced || is_undone)
     }
 

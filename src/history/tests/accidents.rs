@@ -350,7 +350,7 @@ fn an_undo_is_not_undone_unasked_and_a_write_in_the_ruins_is_no_rival() {
     s.set_acl(OPERATOR, "/app/a", list(0));
     assert_eq!(meant(&s, None), Err(vec![OPERATOR]));
     s.set(CULPRIT, "/app/b", Vec::new());
-    assert_eq!(meant(&s, None), Ok(CULPRIT));
+    assert_eq!(meant(&s, None), Err(vec![CULPRIT, OPERATOR]), "a return to an earlier ACL may be the accident");
     ["/app/b", "/app/a", "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
     s.ensure(APPLICATION, "/app/a");
     s.set(APPLICATION, "/app/a", b"alive".to_vec());
