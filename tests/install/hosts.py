@@ -1,4 +1,4 @@
-"""Hosts with a real systemd, the built package, and Apache installed in one of the usual ways. Each is a container on this machine's /usr."""
+"""Hosts with a real systemd, the built package, and Apache in one of the usual ways. Each is a container on this machine's /usr."""
 
 import shutil
 import subprocess
@@ -117,7 +117,8 @@ def tarball_with_a_forking_unit(host, settings):
     host.put("/opt/zk/conf/java.env", f'SERVER_JVMFLAGS="{QUICK} {WITH_LOGIN.format("$ZOOCFGDIR/jaas.conf")}"\n')
     host.put("/opt/zk/conf/jaas.conf", JAAS)
     host.configure("/opt/zk/conf/zoo.cfg", "/var/zk", "kafka", f"dataLogDir=/var/zk-log\n{settings}")
-    host.enable("zk", "Type=forking\nUser=kafka\nExecStart=/opt/zk/bin/zkServer.sh start\nExecStop=/opt/zk/bin/zkServer.sh stop\nRestart=always")
+    host.enable("zk", "Type=forking\nUser=kafka\nExecStart=/opt/zk/bin/zkServer.sh start\n"
+                      "ExecStop=/opt/zk/bin/zkServer.sh stop\nRestart=always")
     host.start_by_hand = "/opt/zk/bin/zkServer.sh start-foreground"
     return "zk"
 

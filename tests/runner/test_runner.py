@@ -125,7 +125,7 @@ class Runs(InFolder):
     def test_the_nightly_size_only_repeats_the_gate(self):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
-                         ["rehearsal", "kernels", "kubernetes", "storm", "first-command"])
+                         ["rehearsal", "kernels", "kubernetes", "migration", "storm", "first-command"])
 
     def test_only_a_listed_skip_passes_continuous_integration(self):
         listed = "SKIPPED: advisories: the database cannot be reached from here"

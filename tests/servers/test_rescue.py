@@ -70,8 +70,9 @@ def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_af
                 client.set("/tables/t1/part-1", b"busy")
 
     with one[1].connect(40_000) as client:
-        delete_queue(client)
         (worker := threading.Thread(target=work, daemon=True)).start()
+        wait_for("the writes are routine", lambda: client.exists("/tables/t1/part-1").version > 10, 60)
+        delete_queue(client)
         first = desk.spawn("undo", "/", "--yes")
         threading.Thread(target=first.communicate).start()
         wait_for("the undo writes", lambda: client.exists("/queue"), 120, 0.002)
@@ -418,7 +419,7 @@ def test_a_rotated_backup_warns_of_large_zxids_and_fills_an_empty_namesake(opera
     desk.run("backup", "save", tmp_path / "new/backups", "--rotate", 2)
     [file] = (tmp_path / "new/backups").iterdir()
     for place in [], ["--data-dir", tmp_path / "data"]:
-        assert "2^53" in desk.run("backup", "restore", file, "--dry-run", *place)
+        assert ("2^53" in desk.run("backup", "restore", file, "--dry-run", *place)) == bool(place), "its own ensemble keeps small zxids"
     desk.run("shell", "rm", "-r", "/app", "--yes")
     desk.run("shell", "create", "--container", "/app")
     assert "Left out: /app" in desk.run("backup", "restore", file, "--path", "/app", "--only-missing", "--yes")
