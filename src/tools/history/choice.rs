@@ -7,7 +7,7 @@ use ringkeeper_history::moment::utc;
 use serde_json::json;
 
 use super::list::users;
-use crate::shell::context::Shell;
+use crate::shell::context::{Shell, ask};
 use crate::shell::failure::{Kind, Outcome};
 use crate::shell::output::{Format, note};
 use crate::shell::text::{ago, plural};
@@ -18,13 +18,11 @@ pub(super) fn pick(shell: &Shell, found: &LastAccident, path: &str) -> Outcome<S
     if shell.flags.yes || shell.out().format == Format::Json || !io::stdin().is_terminal() {
         return Err(Kind::Other.because("nothing was changed; run the command of the change that you mean [RK8024]"));
     }
-    let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
-    let mut editor = rustyline::DefaultEditor::with_config(config)?;
     loop {
-        let answer = editor.readline(&format!("Undo which? [1-{}, or Enter for none] ", found.choices.len()));
-        let Some(answer) = answer.ok().filter(|it| !it.trim().is_empty()) else {
+        let answer = ask(&format!("Undo which? [1-{}, or Enter for none] ", found.choices.len()))?;
+        if answer.trim().is_empty() {
             return Err(Kind::Usage.because("nothing was changed"));
-        };
+        }
         let index = answer.trim().parse::<usize>().ok().and_then(|number| number.checked_sub(1));
         if let Some(selection) = index.and_then(|it| found.choices.get(it)?.selection) {
             return Ok(selection);

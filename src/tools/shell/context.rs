@@ -89,11 +89,16 @@ impl Shell {
         if !io::stdin().is_terminal() {
             return Err(Kind::Usage.because("nothing was changed; add --yes to go on, or --dry-run to see each change"));
         }
-        let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
-        let answer = rustyline::DefaultEditor::with_config(config)?.readline("Go on? [y/N] ").unwrap_or_default();
+        let answer = ask("Go on? [y/N] ")?;
         if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
             return Ok(());
         }
         Err(Kind::Usage.because("nothing was changed"))
     }
+}
+
+/// Reads a line from the terminal. It is empty after Ctrl-C or Ctrl-D.
+pub(crate) fn ask(prompt: &str) -> Outcome<String> {
+    let config = rustyline::Config::builder().behavior(rustyline::Behavior::PreferTerm).build();
+    Ok(rustyline::DefaultEditor::with_config(config)?.readline(prompt).unwrap_or_default())
 }
