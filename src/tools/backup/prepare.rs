@@ -73,23 +73,31 @@ pub fn run(place: &Path, load: impl FnOnce() -> Result<Contents, String>, is_dry
 
 /// For a restore that takes its epoch from the clock.
 pub(super) fn warn_of_epoch(contents: &Contents) {
+    let now = clock::now().wall;
+    for warning in epoch_warnings(contents.zxid, contents.last_write().unwrap_or(now), now) {
+        note(&format!("warning: {warning}"));
+    }
+}
+
+fn epoch_warnings(backup: Zxid, written: WallMs, now: WallMs) -> Vec<String> {
     /// Hosts' clocks differ a little.
     const SLACK_MS: i64 = 60_000;
-    let now = clock::now().wall;
-    let written = contents.last_write().unwrap_or(now);
-    if restored_epoch(contents.zxid, now.max(written)).begin().0 >= 1 << 53 {
-        note(
-            "warning: zxids will exceed 2^53, for good. A program that holds them as doubles, as JavaScript does, will see equal fencing tokens.",
+    let mut warnings = Vec::new();
+    if restored_epoch(backup, now.max(written)).begin().0 >= 1 << 53 {
+        warnings.push(
+            "zxids will exceed 2^53, for good. A program that holds them as doubles, as JavaScript does, will see equal fencing tokens."
+                .to_owned(),
         );
     }
     if now.0.saturating_add(SLACK_MS) < written.0 {
-        note(&format!(
-            "warning: this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
+        warnings.push(format!(
+            "this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
              clocks first: zxids will be above the backup's, but may repeat those of an earlier restore.",
             utc(now),
             utc(written)
         ));
     }
+    warnings
 }
 
 /// The same on every host that is prepared from this backup and moment, in every release.
@@ -132,4 +140,23 @@ fn first_state(Contents { tree, zxid, .. }: Contents) -> Result<State, String> {
     let _ = state.tree.apply(&header, &no_members, &mut Changes::new());
     state.zxid = prepared_zxid(state.zxid);
     Ok(state)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_before_the_backup_is_named_and_the_epoch_still_rises() {
+        const DAY_MS: i64 = 86_400_000;
+        let written = WallMs(1_800_000_000_000);
+        for backup in [Zxid::begin_of(7), restored_epoch(Zxid::ZERO, written).begin()] {
+            for early_ms in [0, DAY_MS, 1000 * DAY_MS] {
+                let now = WallMs(written.0 - early_ms);
+                let warnings = epoch_warnings(backup, written, now).concat();
+                assert_eq!(warnings.contains("earlier than the backup's last write"), early_ms > 0, "{warnings}");
+                assert!(restored_epoch(backup, now).begin() > backup);
+            }
+        }
+    }
 }
