@@ -1,5 +1,6 @@
 //! Groups changes into runs, and finds those that the operator may mean. deploy/manual/deleted.md states the rule.
 
+use std::cell::LazyCell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ptr::eq;
@@ -59,8 +60,8 @@ pub(super) struct Runs {
     all: Vec<Run>,
     open: BTreeMap<(SessionId, Op), usize>,
     habits: BTreeMap<(SessionId, Option<u64>), Habit>,
-    /// The last creation of a path.
-    created: BTreeMap<u64, (Zxid, SessionId)>,
+    /// The last creation of a path, and whether it had a value.
+    created: BTreeMap<u64, (Zxid, SessionId, bool)>,
     /// The next two changes of a path's value (0) or ACL (1).
     later: BTreeMap<(u64, usize), [Written; 2]>,
     paths: usize,
@@ -85,7 +86,7 @@ impl Runs {
         let mut run = None;
         if met.op == Op::Create && query.op != Some(Op::Create) {
             if self.created.len() < PATHS_MAX {
-                self.created.entry(met.hash).or_insert((change.zxid, change.session));
+                self.created.entry(met.hash).or_insert((change.zxid, change.session, has_value));
             }
             if let Some(at) = self.open.get(&(change.session, Op::Delete)).filter(|_| has_value) {
                 self.all[*at].filled = Some(change.zxid);
@@ -179,23 +180,34 @@ impl Runs {
         }
     }
 
+    /// Whether `run` is an application's work in what `deletion` has left of PATH.
+    fn carries_on(&self, run: &Run, deletion: &Run) -> bool {
+        let creation = |path| self.created.get(path).filter(|it| it.0 > deletion.accident.first);
+        // A complete set of values, or a value under a new name, may be a redeployment.
+        let is_incomplete = LazyCell::new(|| deletion.paths.keys().any(|it| creation(it).is_none()));
+        // A run that began before the deletion's end has also written znodes that are gone.
+        let is_own = |path| {
+            creation(path).map_or(deletion.paths.contains_key(path), |&(_, creator, has_value)| {
+                creator == run.key.0 && (!has_value || *is_incomplete && deletion.paths.contains_key(path))
+            })
+        };
+        match run.key {
+            (session, _) if session == deletion.key.0 => false,
+            (_, Op::SetData) => run.paths.len() == run.accident.changes && run.paths.keys().all(is_own),
+            _ => run.is_queue && run.began.0 <= deletion.accident.last.time.0.saturating_add(PAUSE_MS),
+        }
+    }
+
     fn competes(&self, run: &Run, chosen: &Run) -> bool {
-        let ((session, op), changes, end) = (run.key, run.accident.changes, &chosen.accident.last);
+        let (op, changes, end) = (run.key.1, run.accident.changes, &chosen.accident.last);
         let is_newer = run.accident.last.zxid > end.zxid;
         let was_consuming = run.is_queue && !chosen.is_queue && run.accident.first < end.zxid;
         let is_routine = self.routine_since(run).is_some_and(|it| it.0 <= end.time.0.saturating_add(pause_ms(op)))
             || was_consuming && (is_newer || chosen.key.1 == Op::Delete);
-        let is_covered = run.paths.len() == changes && run.paths.keys().all(|it| chosen.paths.contains_key(it));
         if is_newer {
-            let creator = |path| self.created.get(path).filter(|it| it.0 > chosen.accident.first).map(|it| it.1);
-            let is_in_ruins = chosen.deletes_path
-                && is_covered
-                && op == Op::SetData
-                && session != end.session
-                && run.paths.keys().all(|it| creator(it) == Some(session))
-                && chosen.paths.keys().any(|it| creator(it).is_none());
-            return !(is_routine || is_in_ruins) || chosen.key.1 == Op::SetAcl;
+            return chosen.key.1 == Op::SetAcl || !(is_routine || chosen.deletes_path && self.carries_on(run, chosen));
         }
+        let is_covered = run.paths.len() == changes && run.paths.keys().all(|it| chosen.paths.contains_key(it));
         let is_replaced = is_covered && matches!((op, chosen.key.1), (_, Op::Delete) | (Op::SetData, Op::SetData));
         let is_undone = run.undone == if op == Op::Delete { 2 * changes } else { changes };
         !(is_routine || chosen.deletes_path || is_replaced || is_undone)

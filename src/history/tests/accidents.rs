@@ -260,6 +260,7 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<bool, String> {
     let since = Some(zxid(s.server.zxid)).filter(|_| names_session && s.rng.chance(500));
     let began = Zxid(s.server.zxid);
     s.accident(op, top, folders);
+    let was_deleted = !s.living.contains_key("/app");
     (0..s.rng.below(10)).for_each(|_| s.work(folders, true));
 
     let (due, page_bytes) = (s.oracle(op), 1500 << s.rng.below(6));
@@ -267,7 +268,7 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<bool, String> {
     let query = AccidentQuery { session: names_session.then_some(CULPRIT), since, ..at("/app") };
     let found = source.last_accident(&query, None).unwrap();
     let is_asked = found.accident.is_none();
-    assert!(!is_asked || s.living.contains_key("/app"), "seed {seed}: a deleted path needs a question");
+    assert!(!(is_asked && was_deleted), "seed {seed}: a deleted path needs a question\n{}", s.log.join("\n"));
     let listed = found.choices.into_iter().find(|it| it.last.session == CULPRIT && it.first > began);
     let accident =
         found.accident.or(listed).ok_or(format!("seed {seed}: the list lacks the accident\n{}", s.log.join("\n")))?;
@@ -355,6 +356,12 @@ fn an_undo_is_not_undone_unasked_and_a_write_in_the_ruins_is_no_rival() {
     s.ensure(APPLICATION, "/app/a");
     s.set(APPLICATION, "/app/a", b"alive".to_vec());
     assert_eq!(meant(&s, None), Ok(CULPRIT));
+    s.ensure(APPLICATION, "/app/new");
+    s.set(APPLICATION, "/app/new", b"alive".to_vec());
+    assert_eq!(meant(&s, None), Ok(CULPRIT));
+    s.create(OWNER, "/app/release", (b"v".to_vec(), 0), false);
+    s.set(OWNER, "/app/release", b"wrong".to_vec());
+    assert_eq!(meant(&s, None).unwrap_err()[0], OWNER, "the deletion may have begun a redeployment");
 }
 
 #[test]

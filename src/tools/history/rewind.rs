@@ -28,7 +28,7 @@ pub struct UndoArgs {
     /// The znode to revert, with all its descendants.
     path: String,
 
-    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo only the last accident there].
+    /// 2026-03-01T03:00:00Z, '2h ago', a zxid, or 'before ZXID' [default: undo one run of changes, and ask if several may be meant].
     #[arg(long, value_name = "TIME")]
     to: Option<String>,
 
@@ -36,7 +36,7 @@ pub struct UndoArgs {
     #[arg(long, value_name = "ID", value_parser = crate::parse_session, allow_negative_numbers = true, conflicts_with = "to")]
     session: Option<SessionId>,
 
-    /// Undo all of the session's changes after this moment, instead of its last accident.
+    /// Undo all of the session's changes after this moment, instead of one run.
     #[arg(long, value_name = "TIME", requires = "session", conflicts_with = "to")]
     since: Option<String>,
 
