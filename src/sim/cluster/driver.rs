@@ -148,6 +148,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn carry_out(&mut self, member: usize, out: replica::Effects) -> Result<(), Failure> {
+        self.digest.add_effects(self.now, member, &out);
         if let Some(succession) = out.succession {
             self.keep_past(member, succession, &out.disk);
         }

@@ -27,6 +27,7 @@ mod boot;
 mod checks;
 mod clients;
 mod corruption;
+mod digest;
 mod driver;
 mod ended_sessions;
 mod epochs;

@@ -282,6 +282,7 @@ impl<M: Machine> Cluster<M> {
             Some(tls) => tls.leave_server(link, output),
             None => link.take(output),
         };
+        self.digest.add_replies(self.now, id, &sent);
         let (empty, has_gone) = (output.is_empty(), output.len() < before);
         if !link.severed && !sent.is_empty() {
             for bytes in pieces(&sent, &mut self.net_rng) {

@@ -9,6 +9,7 @@ use ringkeeper_state::journal::DiskNews;
 use ringkeeper_wire::base::LinkId;
 
 use super::Summary;
+use super::digest::RunDigest;
 use super::ended_sessions::AwaitedEnd;
 use super::expiry::ExpiryChecker;
 use super::hiccups::Series;
@@ -201,6 +202,7 @@ pub struct Cluster<M: Machine> {
     pub(super) liveness: Liveness,
     pub(super) past: PastChecker,
     pub(super) summary: Summary,
+    pub(super) digest: RunDigest,
     trace: Trace,
 }
 
@@ -265,6 +267,7 @@ impl<M: Machine> Cluster<M> {
             liveness: Liveness::default(),
             past: PastChecker::new(options.seed),
             summary: Summary::default(),
+            digest: RunDigest::from_environment(),
             trace: Trace { lines: VecDeque::new(), max: trace_lines.unwrap_or(TRACE_LINES) },
         }
     }
@@ -286,6 +289,7 @@ impl<M: Machine> Cluster<M> {
             let text = what.downcast_ref::<String>().map(String::as_str).or(what.downcast_ref::<&str>().copied());
             Err(format!("a machine panics: {}", text.unwrap_or("without a word")).into())
         });
+        self.digest.print(test, self.options.seed);
         self.summary.transactions = self.ledger.commits.model.step_count() as u64;
         self.summary.epochs = self.ledger.reigns.values().filter(|reign| reign.established).count() as u64;
         self.summary.reconfigs = self.ledger.lists_in(self.ledger.committed()).count() as u64 - 1;

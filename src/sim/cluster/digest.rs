@@ -1,0 +1,48 @@
+//! A hash of all packets, replies and disk orders of a run, each with its time and member. A change that only
+//! restructures the machines leaves every run's digest as it was.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use ringkeeper_machines::replica::{Effects, PeerEffect};
+use ringkeeper_state::journal::DiskEffect;
+
+/// Hashes nothing unless `RINGKEEPER_DIGESTS` is set.
+pub struct RunDigest(Option<DefaultHasher>);
+
+impl RunDigest {
+    pub fn from_environment() -> RunDigest {
+        RunDigest(std::env::var_os("RINGKEEPER_DIGESTS").map(|_| DefaultHasher::new()))
+    }
+
+    pub fn add_effects(&mut self, now: u64, member: usize, effects: &Effects) {
+        let Some(hasher) = &mut self.0 else { return };
+        (now, member, effects.mail.len()).hash(hasher);
+        for effect in &effects.peer {
+            match effect {
+                PeerEffect::Send { link, bytes } => (link, bytes).hash(hasher),
+                other => format!("{other:?}").hash(hasher),
+            }
+        }
+        for effect in &effects.disk {
+            match effect {
+                DiskEffect::WriteBatch(batch) => (batch.segment.0, batch.offset, &batch.bytes).hash(hasher),
+                DiskEffect::SnapshotChunk { bytes } => bytes.hash(hasher),
+                other => format!("{other:?}").hash(hasher),
+            }
+        }
+        let Effects { succession, rewind, room, stretches, reload, .. } = effects;
+        format!("{succession:?}{rewind:?}{room:?}{stretches:?}{reload:?}").hash(hasher);
+    }
+
+    pub fn add_replies(&mut self, now: u64, connection: u64, bytes: &[u8]) {
+        if let Some(hasher) = &mut self.0 {
+            (now, connection, bytes).hash(hasher);
+        }
+    }
+
+    pub fn print(&self, test: &str, seed: u64) {
+        if let Some(hasher) = &self.0 {
+            println!("digest {test} {seed} {:016x}", hasher.finish());
+        }
+    }
+}
