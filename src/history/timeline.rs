@@ -13,6 +13,7 @@ use ringkeeper_wire::marks::mark;
 use crate::error::{Error, Gap, Start};
 use crate::files::Folder;
 use crate::index::{Block, Front, Index, Key};
+use crate::moment::Moment;
 use crate::{Source, earlier};
 
 /// The memory for indexes that cannot be saved.
@@ -440,5 +441,23 @@ impl<'a> Timeline<'a> {
             };
         }
         Ok(None)
+    }
+}
+
+impl Timeline<'_> {
+    /// Whether the state `zxid` was reached by this time.
+    pub fn was_reached_by(&self, zxid: Zxid, time: WallMs) -> bool {
+        self.head(zxid).is_some_and(|head| head.wall <= time)
+            || self.at_time(time, zxid).is_ok_and(|(found, _)| found.is_some())
+    }
+
+    pub fn zxid_of(&self, asked: Moment) -> Result<Zxid, Error> {
+        let (from, why) = self.start()?;
+        match asked {
+            Moment::Zxid(zxid) if zxid >= from.0 => Ok(zxid.min(self.source.through)),
+            Moment::Time(time) if time >= from.1 => Ok(self.at_time(time, from.0)?.0.unwrap_or(from).0),
+            _ if from.0 == Zxid::ZERO => Ok(Zxid::ZERO),
+            _ => Err(Error::TooOld { asked, from, why }),
+        }
     }
 }

@@ -15,7 +15,6 @@ use crate::answers::{Accident, Known, LastAccident, Op, Selection};
 use crate::bounds::is_within;
 use crate::error::{Error, Start};
 use crate::moment::Moment;
-use crate::timeline::Timeline;
 use crate::undo::upwards;
 
 /// Changes of one session that are closer than this belong together.
@@ -73,17 +72,11 @@ impl Walk<'_> {
         let gap = self.gaps.iter().map(|gap| gap.through).filter(|end| *end < accident.last.zxid).max();
         let end = gap.or(Some(self.from).filter(|_| !is_all)).filter(|end| before <= Some(*end));
         let is_one_write = accident.changes == 1 && selection.op != Some(Op::Delete);
-        accident.follows_gap =
-            !is_one_write && end.is_some_and(|end| !self.was_reached_by(end, WallMs(began.0.saturating_sub(PAUSE_MS))));
+        accident.follows_gap = !is_one_write
+            && end.is_some_and(|end| !self.timeline.was_reached_by(end, WallMs(began.0.saturating_sub(PAUSE_MS))));
         accident.selection =
             Some(Selection { after: Zxid(accident.first.0 - 1), through: accident.last.zxid, ..selection });
         Ok(Some(accident))
-    }
-
-    /// Whether the state `zxid` was reached by this time.
-    fn was_reached_by(&self, zxid: Zxid, time: WallMs) -> bool {
-        self.timeline.head(zxid).is_some_and(|head| head.wall <= time)
-            || self.timeline.at_time(time, zxid).is_ok_and(|(found, _)| found.is_some())
     }
 
     /// Returns as [`Runs::finish`].
@@ -116,18 +109,6 @@ impl Walk<'_> {
             timeline.scan((selection.after, through), crate::index::Key::subtree(self.path).as_deref(), &mut |_| ())?;
         }
         Ok(self.describe(selection, true)?.map(|it| Accident { follows_gap: false, ..it }))
-    }
-}
-
-impl Timeline<'_> {
-    fn zxid_of(&self, asked: Moment) -> Result<Zxid, Error> {
-        let (from, why) = self.start()?;
-        match asked {
-            Moment::Zxid(zxid) if zxid >= from.0 => Ok(zxid.min(self.source.through)),
-            Moment::Time(time) if time >= from.1 => Ok(self.at_time(time, from.0)?.0.unwrap_or(from).0),
-            _ if from.0 == Zxid::ZERO => Ok(Zxid::ZERO),
-            _ => Err(Error::TooOld { asked, from, why }),
-        }
     }
 }
 

@@ -30,14 +30,27 @@ struct Run {
     began: WallMs,
     /// The oldest change of each znode, as far as the bounds allow.
     paths: BTreeMap<u64, Zxid>,
-    /// When its session next created a znode with a value.
+    facts: Facts,
+}
+
+#[derive(Default)]
+struct Facts {
+    /// When the run's session next created a znode with a value.
     filled: Option<Zxid>,
     is_queue: bool,
     deletes_path: bool,
     born: Zxid,
-    /// How many of the values and ACLs that it changed were put back next, and how many it has put back.
+    /// How many of the values and ACLs that the run changed were put back next, and how many it has put back.
     undone: usize,
     undoes: usize,
+    /// How many of its changes destroyed no value: they wrote the same one, or deleted an empty znode.
+    harmless: usize,
+}
+
+impl Run {
+    fn is_undone(&self) -> bool {
+        self.facts.undone == self.accident.changes * if self.key.1 == Op::Delete { 2 } else { 1 }
+    }
 }
 
 /// A session's deletions of sequential znodes, or its writes to one znode.
@@ -77,7 +90,7 @@ impl Runs {
         if let Some((at, before)) = &mut self.anchor {
             *before += 1;
             let earlier_ms = self.all[*at].began.0.saturating_sub(change.time.0);
-            let is_settled = (query.around.is_some() || self.all[*at].deletes_path) && earlier_ms > NEARBY_MS;
+            let is_settled = (query.around.is_some() || self.all[*at].facts.deletes_path) && earlier_ms > NEARBY_MS;
             if earlier_ms > PAUSE_MS && (is_settled || *before > CHANGES_BEFORE_MAX) {
                 return false;
             }
@@ -89,7 +102,7 @@ impl Runs {
                 self.created.entry(met.hash).or_insert((change.zxid, change.session, has_value));
             }
             if let Some(at) = self.open.get(&(change.session, Op::Delete)).filter(|_| has_value) {
-                self.all[*at].filled = Some(change.zxid);
+                self.all[*at].facts.filled = Some(change.zxid);
             }
         } else if is_wanted && (query.around.is_some() || !self.note_habit(&met)) {
             run = self.extend(&met, query);
@@ -99,8 +112,12 @@ impl Runs {
             let Some(content) = content.filter(|_| has_room) else { continue };
             let later = self.later.entry((met.hash, part)).or_default();
             if let [Some((_, changer)), Some((_, restorer))] = [later[0], later[1].filter(|it| it.0 == content)] {
-                changer.inspect(|at| self.all[*at].undone += 1);
-                restorer.inspect(|at| self.all[*at].undoes += 1);
+                changer.inspect(|at| self.all[*at].facts.undone += 1);
+                restorer.inspect(|at| self.all[*at].facts.undoes += 1);
+            }
+            if let (0, Some((next, Some(at)))) = (part, later[0]) {
+                let next_run = &mut self.all[at];
+                next_run.facts.harmless += usize::from(next == content || next_run.key.1 == Op::Delete && !has_value);
             }
             *later = [Some((content, run)), later[0]];
         }
@@ -127,7 +144,7 @@ impl Runs {
         let may_be_routine = is_queue || op == Op::SetData;
         let goes_on = |run: &Run| {
             // Lock recipes recreate parents, so a second deletion counts only after the session has stored something.
-            let is_repeat = |later: &Zxid| op != Op::Delete || run.filled.is_some_and(|it| it < *later);
+            let is_repeat = |later: &Zxid| op != Op::Delete || run.facts.filled.is_some_and(|it| it < *later);
             run.began.0.saturating_sub(change.time.0) <= pause_ms(op)
                 && (change.zxid == run.accident.first || !run.paths.get(&hash).is_some_and(is_repeat))
         };
@@ -139,19 +156,9 @@ impl Runs {
                 return None;
             }
             self.open.insert(key, self.all.len());
-            let (accident, paths) = (Accident::ending_with(change.clone()), BTreeMap::new());
-            self.all.push(Run {
-                accident,
-                key,
-                began: change.time,
-                paths,
-                filled: None,
-                is_queue,
-                deletes_path: false,
-                born,
-                undone: 0,
-                undoes: 0,
-            });
+            let accident = Accident::ending_with(change.clone());
+            let facts = Facts { is_queue, ..Facts::default() };
+            self.all.push(Run { accident, key, began: change.time, paths: BTreeMap::new(), facts });
         }
         let at = self.open[&key];
         if query.around.map_or(!may_be_routine, |it| it == change.zxid) && self.anchor.is_none_or(|it| it.0 >= at) {
@@ -161,10 +168,10 @@ impl Runs {
         if self.paths < PATHS_MAX {
             self.paths += usize::from(run.paths.insert(hash, change.zxid).is_none());
         }
-        run.deletes_path |= op == Op::Delete && change.path == query.path;
-        run.is_queue &= is_queue && !run.deletes_path;
+        run.facts.deletes_path |= op == Op::Delete && change.path == query.path;
+        run.facts.is_queue &= is_queue && !run.facts.deletes_path;
         widen(&mut run.accident.top, &change.path);
-        (run.began, run.accident.first, run.born) = (change.time, change.zxid, run.born.max(born));
+        (run.began, run.accident.first, run.facts.born) = (change.time, change.zxid, run.facts.born.max(born));
         run.accident.changes += 1;
         Some(at)
     }
@@ -175,7 +182,7 @@ impl Runs {
         let busy = |path: &u64| habit(Some(*path)).filter(|it| it.streak >= BUSY_WRITES).map(|it| it.began);
         match run.key.1 {
             Op::SetData if run.paths.len() == run.accident.changes => run.paths.keys().map(busy).min().flatten(),
-            _ if !run.is_queue || run.accident.changes > 1 && run.born < run.accident.first => None,
+            _ if !run.facts.is_queue || run.accident.changes > 1 && run.facts.born < run.accident.first => None,
             _ => habit(None).filter(|it| it.born > it.first).map(|it| it.began),
         }
     }
@@ -185,32 +192,39 @@ impl Runs {
         let creation = |path| self.created.get(path).filter(|it| it.0 > deletion.accident.first);
         // A complete set of values, or a value under a new name, may be a redeployment.
         let is_incomplete = LazyCell::new(|| deletion.paths.keys().any(|it| creation(it).is_none()));
-        // A run that began before the deletion's end has also written znodes that are gone.
+        // A znode without a creation is ephemeral, or was written during the deletion.
         let is_own = |path| {
-            creation(path).map_or(deletion.paths.contains_key(path), |&(_, creator, has_value)| {
+            creation(path).map_or(self.created.len() < PATHS_MAX, |&(_, creator, has_value)| {
                 creator == run.key.0 && (!has_value || *is_incomplete && deletion.paths.contains_key(path))
             })
         };
         match run.key {
-            (session, _) if session == deletion.key.0 => false,
+            (session, _) if session == deletion.key.0 || deletion.is_undone() => false,
             (_, Op::SetData) => run.paths.len() == run.accident.changes && run.paths.keys().all(is_own),
-            _ => run.is_queue && run.began.0 <= deletion.accident.last.time.0.saturating_add(PAUSE_MS),
+            _ => run.facts.is_queue && run.began.0 <= deletion.accident.last.time.0.saturating_add(PAUSE_MS),
         }
     }
 
     fn competes(&self, run: &Run, chosen: &Run) -> bool {
         let (op, changes, end) = (run.key.1, run.accident.changes, &chosen.accident.last);
-        let is_newer = run.accident.last.zxid > end.zxid;
-        let was_consuming = run.is_queue && !chosen.is_queue && run.accident.first < end.zxid;
-        let is_routine = self.routine_since(run).is_some_and(|it| it.0 <= end.time.0.saturating_add(pause_ms(op)))
-            || was_consuming && (is_newer || chosen.key.1 == Op::Delete);
-        if is_newer {
-            return chosen.key.1 == Op::SetAcl || !(is_routine || chosen.deletes_path && self.carries_on(run, chosen));
+        let grace_ms = if op == Op::SetData { pause_ms(op) } else { 0 };
+        let is_routine = self.routine_since(run).is_some_and(|it| it.0 <= end.time.0.saturating_add(grace_ms));
+        let was_consuming = run.facts.is_queue && !chosen.facts.is_queue && run.accident.first < end.zxid;
+        if run.accident.last.zxid > end.zxid {
+            let goes_on = is_routine || was_consuming || chosen.facts.deletes_path && self.carries_on(run, chosen);
+            return chosen.key.1 == Op::SetAcl || !goes_on;
         }
         let is_covered = run.paths.len() == changes && run.paths.keys().all(|it| chosen.paths.contains_key(it));
-        let is_replaced = is_covered && matches!((op, chosen.key.1), (_, Op::Delete) | (Op::SetData, Op::SetData));
-        let is_undone = run.undone == if op == Op::Delete { 2 * changes } else { changes };
-        !(is_routine || chosen.deletes_path || is_replaced || is_undone)
+        let is_close = chosen.began.0.saturating_sub(run.accident.last.time.0) <= PAUSE_MS;
+        let is_superseded = match (op, chosen.key.1) {
+            (_, Op::Delete) if was_consuming && (is_close || changes == 1) => true,
+            (Op::Delete, Op::Delete) if run.accident.last.zxid > chosen.accident.first => false,
+            (_, Op::Delete) if run.facts.deletes_path && chosen.facts.harmless == chosen.accident.changes => false,
+            (_, Op::Delete) => is_covered || chosen.facts.deletes_path,
+            (Op::SetData, Op::SetData) => is_covered && chosen.facts.harmless == 0,
+            _ => false,
+        };
+        !(is_routine || is_superseded || run.is_undone())
     }
 
     /// The runs that may be meant, the newest first, and whether the operator has to choose.
@@ -232,20 +246,17 @@ impl Runs {
         }
         let rivals =
             |chosen: &Run| Vec::from_iter(self.all.iter().filter(|it| !eq(*it, chosen) && self.competes(it, chosen)));
-        let deletion = self.all.iter().find(|it| it.deletes_path).filter(|it| rivals(it).is_empty());
-        let newest = || self.all.iter().min_by_key(|it| (self.routine_since(it).is_some(), it.is_queue));
+        let deletion = self.all.iter().find(|it| it.facts.deletes_path).filter(|it| rivals(it).is_empty());
+        let newest = || self.all.iter().min_by_key(|it| (self.routine_since(it).is_some(), it.facts.is_queue));
         let Some(chosen) = deletion.or_else(newest) else { return (Vec::new(), false) };
         let mut found = Vec::from_iter(rivals(chosen).into_iter().chain([chosen]).map(told));
         found.sort_by_key(|it| Reverse(it.last.zxid));
-        let is_named = query.session.is_some() || !chosen.is_queue && chosen.accident.top == query.path;
-        let is_undo = chosen.key.1 != Op::Delete && chosen.undoes == chosen.accident.changes;
-        if found.len() > 1
-            || is_undo
-            || self.is_partial && deletion.is_none()
-            || self.routine_since(chosen).is_some() && !is_named
-        {
-            return (found, true);
-        }
-        (vec![with_nearby(chosen)], false)
+        let is_named = query.session.is_some() || !chosen.facts.is_queue && chosen.accident.top == query.path;
+        let is_undo = chosen.key.1 != Op::Delete && chosen.facts.undoes == chosen.accident.changes;
+        let is_last = || self.created.values().all(|it| it.0 < chosen.accident.last.zxid);
+        let may_expose = chosen.key.1 == Op::SetAcl && query.op.is_none() && !is_last();
+        let is_routine = self.routine_since(chosen).is_some() && !is_named;
+        let asks = found.len() > 1 || is_undo || may_expose || is_routine || self.is_partial && deletion.is_none();
+        (if asks { found } else { vec![with_nearby(chosen)] }, asks)
     }
 }

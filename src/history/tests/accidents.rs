@@ -356,12 +356,57 @@ fn an_undo_is_not_undone_unasked_and_a_write_in_the_ruins_is_no_rival() {
     s.ensure(APPLICATION, "/app/a");
     s.set(APPLICATION, "/app/a", b"alive".to_vec());
     assert_eq!(meant(&s, None), Ok(CULPRIT));
+    s.create(APPLICATION, "/app/member", (b"v".to_vec(), OPEN), true);
+    s.set(APPLICATION, "/app/member", b"alive".to_vec());
     s.ensure(APPLICATION, "/app/new");
     s.set(APPLICATION, "/app/new", b"alive".to_vec());
     assert_eq!(meant(&s, None), Ok(CULPRIT));
     s.create(OWNER, "/app/release", (b"v".to_vec(), 0), false);
     s.set(OWNER, "/app/release", b"wrong".to_vec());
     assert_eq!(meant(&s, None).unwrap_err()[0], OWNER, "the deletion may have begun a redeployment");
+}
+
+#[test]
+fn a_run_that_may_be_only_a_part_of_the_accident_is_not_taken_unasked() {
+    const JOBS: [&str; 3] = ["/app/j-0000000001", "/app/j-0000000002", "/app/j-0000000003"];
+    type Accident = fn(&mut Story);
+    let accidents: [(&str, Accident); 6] = [
+        ("creations after a narrowed ACL", |s| {
+            s.set_acl(OWNER, "/app/a", list(0));
+            s.ensure(CULPRIT, "/app/new");
+        }),
+        ("a second deletion of empty parents", |s| {
+            [JOBS[0], JOBS[1], "/app/a", "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
+            s.lock(APPLICATION, "/app");
+            s.delete(OPERATOR, "/app");
+        }),
+        ("two deleters at once", |s| {
+            s.delete(CULPRIT, JOBS[0]);
+            s.delete(OPERATOR, "/app/a");
+            [JOBS[1], "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
+        }),
+        ("a live queue is purged", |s| {
+            s.set(OWNER, "/app/a", b"wanted".to_vec());
+            s.server.time += 3_000;
+            s.delete(CULPRIT, JOBS[0]);
+            s.ensure(APPLICATION, JOBS[2]);
+            JOBS[1..].iter().for_each(|it| s.delete(CULPRIT, it));
+        }),
+        ("a queue is wiped before another deletion", |s| {
+            JOBS[..2].iter().for_each(|it| s.delete(CULPRIT, it));
+            s.server.time += 12_000;
+            s.delete(OWNER, "/app/a");
+        }),
+        ("a deployment is repeated", |s| {
+            [CULPRIT, OPERATOR].into_iter().for_each(|it| s.set(it, "/app/a", b"wrong".to_vec()));
+        }),
+    ];
+    for (name, happen) in accidents {
+        let mut s = story(1);
+        ["/app", "/app/a", JOBS[0], JOBS[1]].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), OPEN), false));
+        happen(&mut s);
+        assert!(meant(&s, None).is_err(), "{name}");
+    }
 }
 
 #[test]
