@@ -14,8 +14,8 @@
 //! | [`ObserverMaster`] | feeds observers in the leader's place | ObserverMaster |
 //! | [`Learners`] | the links of a leader or observer master | LearnerHandler |
 //!
-//! [`sessions`] has the pure parts of what ringkeeper adds to Zab, and `sessions.md` specifies that. `links.md` has the
-//! rules for long and broken links.
+//! [`sessions`] has the pure parts of what ringkeeper adds to Zab, and `sessions.md` specifies that. [`detector`] judges
+//! silent peers, by the rules of `links.md`.
 //!
 //! The machines do no I/O and read no clock. Their *owner*, the replica, calls `on_*` with each event and carries out
 //! the effects that they push. A [`View`] is the ensemble's configuration (ZK: QuorumVerifier).
@@ -26,6 +26,7 @@
 
 pub mod card;
 mod committed_log;
+pub mod detector;
 mod election;
 mod former;
 mod leader;

@@ -101,7 +101,7 @@ impl Replica {
     /// `None` until the state is committed and on disk. Errors: why it never will be.
     pub fn snapshot_outcome(&self, ticket: SnapshotTicket) -> Option<Result<(), &'static str>> {
         let core = &self.core;
-        let may_commit = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
+        let may_commit = self.member.as_ref().is_none_or(|member| member.role.is_in_epoch());
         let is_committed = core.zxids.committed >= ticket.zxid;
         if core.storage.replacements != ticket.replacements
             || !core.storage.lineage.is_same()
@@ -128,7 +128,7 @@ impl Replica {
         if self.core.restore.is_under_way() {
             return Err("Another restore is under way");
         }
-        match self.member.as_ref().map_or(self.core.storage.has_landed, |member| member.orders()) {
+        match self.member.as_ref().map_or(self.core.storage.has_landed, |member| member.role.orders()) {
             true => Ok(()),
             false => {
                 Err("Send the snapshot to the leader only, which gives it to all members; the command leader names it")

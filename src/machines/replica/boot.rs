@@ -36,12 +36,7 @@ pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, n
     let mut booted = boot(media, settings.base.clone(), seed, now)?;
     booted.replica.core.storage.can_rewind = true;
     if let Some(member) = &mut booted.replica.member {
-        member.hold_ms = settings.election_hold_ms;
-        member.apache_limits = settings.apache_limits;
-        member.false_alarms.configured_ms = settings.leader_timeout_ms;
-        member.early_commit_from_us = settings.early_commit_from_us;
-        member.priority.configured = settings.leader_priority;
-        member.backlog_bytes_max = settings.backlog_bytes_max;
+        member.tune(settings);
     }
     booted.replica.take_live_settings(settings);
     Ok(booted)
@@ -90,11 +85,11 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     });
     if damaged.is_some() {
         core.storage.journal.restart(Zxid::ZERO);
-    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.has_lineage()) {
+    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.data.has_lineage()) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
         core.disk().start_snapshot(
-            member.as_ref().map_or(Epoch::ZERO, |member| member.current_epoch()),
+            member.as_ref().map_or(Epoch::ZERO, |member| member.data.epochs.current()),
             now,
             &mut effects,
         );

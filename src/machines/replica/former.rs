@@ -37,7 +37,9 @@ impl Replica {
     }
 
     pub fn hold_clients_for(&mut self, hold_ms: u64) {
-        self.member.iter_mut().for_each(|member| member.hold_ms = hold_ms);
+        if let Some(member) = &mut self.member {
+            member.ensemble.tuning.hold_ms = hold_ms;
+        }
     }
 
     pub fn snapshot_by_bytes(&mut self, is_on: bool) {

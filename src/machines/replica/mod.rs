@@ -77,7 +77,7 @@ impl Replica {
 
     /// Prefetches the znodes that this mail names, which comes next. A driver need not call it.
     pub fn prefetch(&self, mail: &[ToReplica]) {
-        if self.member.as_ref().is_none_or(|member| member.orders()) {
+        if self.member.as_ref().is_none_or(|member| member.role.orders()) {
             self.core.tree.prefetch(mail.iter().filter_map(|mail| match mail {
                 ToReplica::Submit(submit) => request::first_path(&submit.body),
                 _ => None,
@@ -186,17 +186,21 @@ impl Replica {
 
     /// Where the list of servers may change: the members' key as it was kept, and random bytes for a new one.
     pub fn on_keys(&mut self, kept: Option<Key>, fresh: Key) {
-        self.member.iter_mut().for_each(|member| member.on_keys(kept, fresh));
+        if let Some(member) = &mut self.member {
+            member.ensemble.voting.credentials.set_keys(kept, fresh);
+        }
     }
 
     /// The address from which this member has last dialled another one.
     pub fn on_own_address(&mut self, address: std::net::IpAddr) {
-        self.member.iter_mut().for_each(|member| member.on_own_address(address));
+        if let Some(member) = &mut self.member {
+            member.ensemble.voting.credentials.own_address = Some(address);
+        }
     }
 
     /// The members' key, for the driver to keep, and to authenticate callers with.
     pub fn members_key(&self) -> Option<&Key> {
-        self.member.as_ref()?.key()
+        self.member.as_ref()?.ensemble.voting.credentials.key()
     }
 
     /// Once, before any news: the identity on a member's disk, and one for the case that it founds the ensemble.
@@ -214,25 +218,25 @@ impl Replica {
 
     /// A member's identity, for the driver to keep.
     pub fn identity(&self) -> Option<Identity> {
-        self.member.as_ref()?.identity()
+        self.member.as_ref()?.ensemble.identity()
     }
 
     /// The progress that is on disk now, for the driver to note beside the data. `None`: the last note stands.
     pub fn note(&self) -> Option<ProgressNote> {
         let note = self.core.storage.journal_note()?;
         let Some(member) = self.member.as_ref().filter(|_| !self.core.storage.is_damaged()) else { return Some(note) };
-        let (accepted, current) = member.epochs.on_disk()?;
+        let (accepted, current) = member.data.epochs.on_disk()?;
         Some(ProgressNote { accepted: accepted.0, current: current.0, ..note })
     }
 
     /// A member's accepted and current epoch.
     pub fn epochs(&self) -> Option<(i64, i64)> {
-        self.member.as_ref().map(|member| (member.epochs.accepted().0, member.epochs.current().0))
+        self.member.as_ref().map(|member| (member.data.epochs.accepted().0, member.data.epochs.current().0))
     }
 
     /// The version of a list of servers in the data that the configuration has nothing in common with.
     pub fn disowned_list(&self) -> Option<i64> {
-        self.member.as_ref()?.disowned_list()
+        self.member.as_ref()?.ensemble.membership.disowned()
     }
 
     /// News of the connections to other members.
@@ -245,7 +249,9 @@ impl Replica {
 
     /// Why a dial has come to nothing, for the log.
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
-        self.member.iter_mut().for_each(|member| member.on_dial_failed(link, why));
+        if let Some(member) = &mut self.member {
+            member.on_dial_failed(link, why);
+        }
     }
 
     /// News of a stretch of the journal that is read for a learner.
@@ -289,7 +295,9 @@ impl Replica {
     /// The replica's part of a survey that the driver gathers itself.
     pub fn report(&mut self, kind: SurveyKind, now: Now) -> ReplicaReport {
         self.core.telemetry.apply_survey(kind);
-        self.member.iter_mut().for_each(|member| member.apply_survey(kind));
+        if let Some(member) = &mut self.member {
+            member.apply_survey(kind);
+        }
         match &self.member {
             None => self.core.report(kind, now),
             Some(member) => member.report(kind, &self.core, now),
@@ -305,7 +313,7 @@ impl Replica {
     pub fn is_serving(&self) -> bool {
         match &self.member {
             None => self.core.service() != Service::Nobody,
-            Some(member) => member.reported_service() != Service::Nobody || member.orders(),
+            Some(member) => member.reported_service() != Service::Nobody || member.role.orders(),
         }
     }
 
@@ -324,12 +332,13 @@ impl Replica {
     /// Whether others follow this server, or are about to: their acknowledgements may commit before its own disk has
     /// written.
     pub fn leads(&self) -> bool {
-        self.member.as_ref().is_some_and(|member| member.leads())
+        self.member.as_ref().is_some_and(|member| member.role.leads())
     }
 
     /// The leader of the epoch that this server is in.
     pub fn leader(&self) -> Option<ServerId> {
-        self.member.as_ref()?.leader()
+        let member = self.member.as_ref()?;
+        member.role.is_in_epoch().then(|| member.ensemble.voting.leader())
     }
 
     /// The tree with every proposal in it: what shards replicate at the start, when all of it is committed.
@@ -339,7 +348,7 @@ impl Replica {
 
     /// The version of the active list of servers; `None` for a standalone server.
     pub fn list_version(&self) -> Option<i64> {
-        self.member.as_ref().map(|member| member.views().active.version)
+        self.member.as_ref().map(|member| member.ensemble.views().active.version)
     }
 
     pub fn last_committed(&self) -> Zxid {

@@ -10,14 +10,9 @@ use ringkeeper_wire::codec::vote::Notification;
 use ringkeeper_wire::marks::mark;
 
 use super::{Election, ElectionEffect, Tally, Vote};
+use crate::detector::timers::{HEARD_WITHIN_MS, WITHDRAW_AFTER_MS};
 
 pub(super) const WITHDRAWN_PREFIX: &str = "#withdrawn\n";
-
-/// How long a candidate waits to hear a quorum.
-const PATIENCE_MS: u64 = 1_000;
-
-/// A voter is asked after a second of silence, and may take two for its answer.
-const HEARD_MS: u64 = 3_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Reach {
@@ -39,12 +34,13 @@ struct Heard {
 
 impl Reach {
     pub fn begin(&mut self, now: Instant) {
-        (self.since, self.heard) = (now, BTreeMap::new());
+        self.since = now;
+        self.heard.clear();
     }
 
     /// Whether every running voter has had the time to answer in this election.
     pub fn has_waited_for_all(&self, now: Instant) -> bool {
-        now.millis_since(self.since) >= HEARD_MS
+        now.millis_since(self.since) >= HEARD_WITHIN_MS
     }
 }
 
@@ -57,7 +53,7 @@ fn lineage(vote: &Vote) -> (i64, Zxid) {
 }
 
 impl Election {
-    /// Whether this server gives `current` up for `vote`. It never votes for a shorter lineage than its own.
+    /// Whether this server gives `current` up for `vote`. It never votes for a shorter lineage than its own (rule P2).
     pub(super) fn prefers(&self, vote: &Vote, current: &Vote) -> bool {
         let yields = self.reach.has_withdrawn && current.leader == self.me && vote.leader != self.me;
         vote.beats(current, &self.candidates)
@@ -83,7 +79,7 @@ impl Election {
         self.reach.step_back_ms = ms;
     }
 
-    /// Withdraws if others vote for this server in vain, and stands again when it could win.
+    /// Withdraws if others vote for this server in vain, and stands again when it could win (rule P1).
     pub(super) fn review_candidacy(&mut self, now: Instant, out: &mut Vec<ElectionEffect>) {
         if !self.is_voting() || self.lacks_data() {
             return;
@@ -93,7 +89,7 @@ impl Election {
         }
         let may_support = |id| {
             let is_heard =
-                self.reach.heard.get(&id).is_some_and(|it| !it.is_ahead && now.millis_since(it.at) <= HEARD_MS);
+                self.reach.heard.get(&id).is_some_and(|it| !it.is_ahead && now.millis_since(it.at) <= HEARD_WITHIN_MS);
             id == self.me || is_heard && !self.without_data.contains(&id)
         };
         if self.view.has_quorum_of(may_support) {
@@ -102,7 +98,7 @@ impl Election {
                 self.check_quorum(Tally::Changed, now, out);
             }
         } else if !self.reach.has_withdrawn
-            && now.millis_since(self.reach.since) >= PATIENCE_MS
+            && now.millis_since(self.reach.since) >= WITHDRAW_AFTER_MS
             && self.votes.iter().any(|(id, ballot)| *id != self.me && ballot.vote.leader == self.me)
             && mark("a candidate without a quorum withdraws")
         {
@@ -119,8 +115,8 @@ impl Election {
         now.millis_since(self.reach.since) >= self.settings.finalize_wait_ms
     }
 
-    /// Whether to follow a server that says that it leads, though no quorum confirms it. The leader needs a quorum's
-    /// promises all the same. A server without data has forgotten its own, and could revive a deposed leader.
+    /// Rule P3: whether to follow a server that says that it leads, though no quorum confirms it. The leader needs a
+    /// quorum's promises all the same. A server without data has forgotten its own, and could revive a deposed leader.
     pub(super) fn takes_word(&self, from: ServerId, vote: &Vote, now: Instant) -> bool {
         let (epoch, _) = self.own.last;
         vote.leader == from

@@ -18,7 +18,7 @@ impl Leader {
         }
         let durable = if mark("a leader tells only what its disk has") { self.own_durable } else { self.last_proposed };
         self.learners.feed_all(out, |link| {
-            let is_told = link.round_trip.micros.is_some_and(|micros| micros >= least_us)
+            let is_told = link.ping_timer.round_trip_us().is_some_and(|micros| micros >= least_us)
                 && link.votes
                 && link.reports.ability() >= Ability::SharesTouches
                 // No observer, and no observer master.

@@ -11,14 +11,9 @@ use ringkeeper_wire::codec::touches::Touches;
 use ringkeeper_wire::marks::mark;
 
 use super::{Abdication, Leader, LeaderEffect};
+use crate::detector::timers::{QUIET_MS, QUORUM_WAIT_MS};
 use crate::learners::{LearnerFault, LearnerLink, LinkStage, MasterEffect};
 use crate::sessions::{Ability, Peers};
-
-/// A ringkeeper follower that is silent for longer does not count for the quorum. It sends several times as often.
-const SILENCE_MS_MAX: u64 = 250;
-
-/// How long a leader waits for a lost quorum to come back.
-const QUORUM_WAIT_MS: u64 = 1_000;
 
 /// How many unanswered rounds of pings have their start time kept.
 const ROUNDS_MAX: usize = 64;
@@ -151,7 +146,7 @@ impl Leader {
             let round = self.learners.round();
             self.lease.rounds.push_back((round, now));
             for (_, link) in self.learners.iter_mut().filter(|(_, link)| link.stage == LinkStage::Live) {
-                link.round_trip.on_ping(round, now);
+                link.ping_timer.on_ping(round, now);
             }
             self.renew_lease();
         }
@@ -229,12 +224,12 @@ impl Leader {
         }
     }
 
-    /// Abdicates if the quorum is lost. A ringkeeper follower stops counting after a short silence. An Apache follower
-    /// may pause for garbage collection, so it counts until syncLimit ends its link.
+    /// Abdicates if the quorum is lost (rule S6). A ringkeeper follower stops counting after a short silence. An Apache
+    /// follower may pause for garbage collection, so it counts until syncLimit ends its link.
     pub(super) fn check_quorum(&mut self, now: Instant, out: &mut Vec<LeaderEffect>) {
         // After a pause of this server its followers may have left, and its clients' leases are running out.
         let is_deserted = !self.has_oracle()
-            && now.millis_since(self.lease.quorum_confirmed_at) > SILENCE_MS_MAX
+            && now.millis_since(self.lease.quorum_confirmed_at) > QUIET_MS
             && self.learners.have_all_left();
         if now >= self.lease.next_check || is_deserted {
             self.lease.next_check = now.plus_ms(self.learners.timing().tick_ms);
@@ -244,7 +239,7 @@ impl Leader {
         }
         let now = self.learners.now();
         let is_active = |link: &LearnerLink| {
-            link.reports.ability() == Ability::PlainZab || now.millis_since(link.last_seen) <= SILENCE_MS_MAX
+            link.reports.ability() == Ability::PlainZab || now.millis_since(link.last_seen) <= QUIET_MS
         };
         if self.serves_alone() || self.has_quorum_with(|link| link.stage == LinkStage::Live && is_active(link)) {
             self.lease.quorum_seen_at = now;

@@ -73,7 +73,7 @@ impl Leader {
             // not every learner answers them.
             PacketKind::Ping if packet.zxid >= epoch_zxid && learner.stage == LinkStage::Live => {
                 learner.rounds_answered += 1;
-                learner.round_trip.on_pong(learner.rounds_answered, now);
+                learner.ping_timer.on_pong(learner.rounds_answered, now);
                 self.renew_lease();
             }
             // Only a ringkeeper learner asks for a lease itself. An Apache observer master passes on its observers'

@@ -47,7 +47,7 @@ impl Leader {
             return Err(format!("the leader cannot dial server {id}; `ringkeeper status` names the port"));
         }
         let able = ours().filter(|link| view.weight(link.server) > 0 && wanted.is_none_or(|id| id == link.server));
-        let round_trip = |link: &LearnerLink| link.round_trip.micros.unwrap_or(u64::MAX);
+        let round_trip = |link: &LearnerLink| link.ping_timer.round_trip_us().unwrap_or(u64::MAX);
         let near = ours().map(round_trip).min().unwrap_or(0).saturating_mul(2).saturating_add(NEAR_US);
         let is_near = |link| round_trip(link) <= near && mark("a near successor is preferred");
         able.max_by_key(|link| {

@@ -14,7 +14,6 @@
 mod fault;
 #[cfg(test)]
 mod tests;
-mod timeout;
 
 use std::collections::VecDeque;
 
@@ -34,7 +33,7 @@ use ringkeeper_wire::codec::touches::{TOUCHES, Touches};
 use ringkeeper_wire::codec::writers;
 
 use self::fault::LeaderFault;
-use self::timeout::{LeaderKind, LeaderTimeout};
+use crate::detector::{LeaderKind, LeaderTimeout};
 use crate::sessions::Ability;
 
 /// What the learner asks of its owner.

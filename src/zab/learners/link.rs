@@ -11,7 +11,7 @@ use ringkeeper_wire::marks::mark;
 use super::backlog::Backlog;
 use super::claims::Claim;
 use super::liveness::Reports;
-use super::round_trip::RoundTrip;
+use super::ping_timer::PingTimer;
 use super::sync_queue::SyncQueue;
 use super::writers::WriterNotes;
 use super::{LearnerFault, MasterEffect, SyncKind};
@@ -116,7 +116,7 @@ pub(crate) struct LearnerLink {
     pub(super) is_catching_up: bool,
     /// From its first lease on.
     pub send_queue: Option<SendQueue>,
-    pub round_trip: RoundTrip,
+    pub ping_timer: PingTimer,
     /// When it was last seen out of step.
     pub lagged_at: Instant,
     /// The kind of its synchronization, once that is decided.
@@ -163,7 +163,7 @@ impl LearnerLink {
             is_shortened: false,
             is_catching_up: false,
             send_queue: None,
-            round_trip: RoundTrip::default(),
+            ping_timer: PingTimer::default(),
             lagged_at: now,
             sync: None,
             synced_through: Zxid::ZERO,

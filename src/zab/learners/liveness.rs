@@ -9,10 +9,8 @@ use ringkeeper_wire::marks::mark;
 
 use super::link::effects_of;
 use super::{LearnerLink, Learners, LinkStage, MasterEffect};
+use crate::detector::timers::IN_STEP_MS;
 use crate::sessions::{Ability, SendQueue, TouchRecord};
-
-/// A learner that is silent for longer, or leaves a proposal unacknowledged for longer, is not in step.
-const IN_STEP_MS: u64 = 1_000;
 
 /// A learner whose last report is older counts as silent. Reports come several times as often.
 const REPORT_AGE_MS_MAX: u64 = 200;
@@ -138,8 +136,8 @@ impl Learners {
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {
             let mut packets = relay.to_packets();
-            if let Some(LearnerLink { server, round_trip, last_seen, .. }) = self.links.get_mut(link)
-                && !round_trip.admits_relay(packets.len(), now)
+            if let Some(LearnerLink { server, ping_timer, last_seen, .. }) = self.links.get_mut(link)
+                && !ping_timer.admits_relay(packets.len(), now)
                 // A voter that stands still is silent too. That says nothing about its link.
                 && self.clock.now().millis_since(*last_seen) <= REPORT_AGE_MS_MAX
                 && mark("relays have a share of the link")

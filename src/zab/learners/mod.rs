@@ -12,7 +12,7 @@ mod fault;
 mod identity;
 mod link;
 mod liveness;
-mod round_trip;
+mod ping_timer;
 mod sync_queue;
 #[cfg(test)]
 mod tests;
@@ -515,7 +515,10 @@ impl Learners {
 
     /// The round trip of each link that has been measured, in microseconds.
     pub fn round_trips(&self) -> impl Iterator<Item = (ServerId, u64)> {
-        self.links.values().filter(|it| !it.is_unlisted).filter_map(|it| Some((it.server, it.round_trip.micros?)))
+        self.links
+            .values()
+            .filter(|it| !it.is_unlisted)
+            .filter_map(|it| Some((it.server, it.ping_timer.round_trip_us()?)))
     }
 
     /// The learners, for the operator.

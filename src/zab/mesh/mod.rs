@@ -36,8 +36,8 @@ use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion
 use ringkeeper_wire::marks::mark;
 
 use self::peer::{ElectionLink, Peer};
-use self::silence::Silence;
 use crate::card;
+use crate::detector::timers;
 use crate::unidentified::link_to_evict;
 use crate::view::{Member, View};
 
@@ -110,18 +110,8 @@ pub(super) const OBSERVER_ID: ServerId = ServerId(i64::MAX);
 /// How many peers outside the view are remembered: observers without an id, members of another configuration.
 const UNLISTED_PEERS_MAX: usize = 64;
 
-/// How long a larger peer may take to dial back before it is asked again.
-const DIAL_BACK_MS: u64 = 1_000;
-
-/// How long a larger peer that has closed may take to come back by itself. Also the age up to which a link survives a
-/// dial from the other side, because the two dials may have crossed.
-const CROSSING_MS: u64 = 250;
-
 /// How many dials to one peer are under way at most.
 const DIALS_MAX: usize = 6;
-
-const REDIAL_MIN_MS: u64 = 50;
-const REDIAL_MAX_MS: u64 = 1_000;
 
 /// Numbers for the links this server dials: even, never the same twice, and one counter for both ports. Accepted
 /// links are numbered by the driver, with odd numbers.
@@ -199,7 +189,7 @@ impl Mesh {
         for peer in self.peers.values_mut() {
             peer.forget_failures();
             peer.discard_message();
-            peer.silence = Silence::default();
+            peer.forget_silence();
         }
     }
 
@@ -247,11 +237,12 @@ impl Mesh {
         }
         let Some(peer) = self.peers.get_mut(&to) else { return };
         peer.on_dialled(now.millis_since(since));
-        let dial_back_until = Some(now.plus_ms(DIAL_BACK_MS + peer.distance_ms()));
+        let dial_back_until = Some(now.plus_ms(timers::dial_back_ms(peer.record.distance_ms())));
         if peer.link.is_none() {
-            peer.silence.on_connected();
+            peer.on_connected();
         }
-        let coming_back_until = peer.lost_at.map(|at| at.plus_ms(peer.crossing_ms())).filter(|until| now < *until);
+        let coming_back_until =
+            peer.record.closed_at.map(|at| at.plus_ms(peer.crossing_ms())).filter(|until| now < *until);
         if peer.link.is_some() {
             self.close(link, out);
         } else if let Some(until) = coming_back_until.filter(|_| to > self.me) {
@@ -280,7 +271,7 @@ impl Mesh {
 
     /// What a timer adds for the farthest voter.
     pub fn distance_ms(&self) -> u64 {
-        self.view.voters().filter_map(|id| self.peers.get(&id)).map(Peer::distance_ms).max().unwrap_or(0)
+        self.view.voters().filter_map(|id| self.peers.get(&id)).map(|peer| peer.record.distance_ms()).max().unwrap_or(0)
     }
 
     fn preamble(&self) -> Preamble {
@@ -303,7 +294,9 @@ impl Mesh {
         if let Some(bytes) = peer.last_message.clone() {
             out.push(MeshEffect::Send { link, bytes });
         }
-        older.into_iter().for_each(|older| self.close(older, out));
+        if let Some(older) = older {
+            self.close(older, out);
+        }
     }
 
     fn close(&mut self, link: LinkId, out: &mut Vec<MeshEffect>) {
@@ -342,8 +335,11 @@ impl Mesh {
     fn take_notifications(&mut self, link: LinkId, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let Some(ElectionLink::Identified { peer, bytes }) = self.links.get_mut(&link) else { return };
         let from = *peer;
-        self.peers.get_mut(&from).into_iter().for_each(|peer| peer.on_received(now));
-        let (mut at, mut bad) = (0, None);
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.on_received(now);
+        }
+        let mut at = 0;
+        let mut bad = None;
         let fault = loop {
             match vote::cut(&bytes[at..]) {
                 Ok(None) => break None,
@@ -355,10 +351,10 @@ impl Mesh {
                     if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
-                    self.peers
-                        .get_mut(&from)
-                        .into_iter()
-                        .for_each(|peer| (peer.foreign, peer.is_unstamped) = (None, is_unstamped));
+                    if let Some(peer) = self.peers.get_mut(&from) {
+                        peer.foreign = None;
+                        peer.is_unstamped = is_unstamped;
+                    }
                     match Notification::decode(payload) {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
                         Err(fault) => bad = Some(fault),
@@ -419,7 +415,9 @@ impl Mesh {
             peer.dial_back = Some(dial_back_addresses);
             let older = peer.link.take();
             self.close(link, out);
-            older.into_iter().for_each(|older| self.close(older, out));
+            if let Some(older) = older {
+                self.close(older, out);
+            }
             self.maybe_dial(from, now, ids, out);
         }
         self.report_unreachable(out);
@@ -472,15 +470,15 @@ impl Mesh {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if connected {
             peer.link = None;
-            peer.lost_at = Some(now);
+            peer.record.closed_at = Some(now);
             // A proxy accepts the call for a server that is down, and then closes.
             if id < self.me && !peer.has_spoken && peer.foreign.is_none() {
-                peer.redial_at = Some(now.plus_ms(peer.back_off(REDIAL_MIN_MS, REDIAL_MAX_MS)));
+                peer.back_off(now);
             }
             self.maybe_dial(id, now, ids, out);
         } else if peer.dialling.take_if(|(newest, _)| *newest == link).is_some() {
-            peer.refused = true;
-            peer.redial_at = Some(now.plus_ms(peer.back_off(REDIAL_MIN_MS, REDIAL_MAX_MS)));
+            peer.record.refuses_dials = true;
+            peer.back_off(now);
             // Outside an election an old message is of no use later.
             peer.has_unsent &= self.looking;
             self.report_unreachable(out);
@@ -521,7 +519,8 @@ impl Mesh {
 
     /// Reports the unreachable voters, if they have changed.
     fn report_unreachable(&mut self, out: &mut Vec<MeshEffect>) {
-        let refuses = |id: &ServerId| self.peers.get(id).is_some_and(|peer| peer.refused && peer.link.is_none());
+        let refuses =
+            |id: &ServerId| self.peers.get(id).is_some_and(|peer| peer.record.refuses_dials && peer.link.is_none());
         let unreachable: BTreeSet<ServerId> = self.view.voters().filter(refuses).collect();
         if self.looking && unreachable != self.unreachable {
             self.unreachable = unreachable.clone();

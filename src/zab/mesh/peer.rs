@@ -4,16 +4,10 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
-use ringkeeper_wire::marks::mark;
 
-use super::CROSSING_MS;
 use super::foreign::Foreign;
 use super::silence::Silence;
-
-const SYN_RETRY_MS: u64 = 1_000;
-
-/// By the clock of this process, the kernel's second may be a little shorter.
-const SYN_RETRY_MS_MIN: u64 = 950;
+use crate::detector::{PeerRecord, timers};
 
 #[derive(Debug)]
 pub(super) enum ElectionLink {
@@ -27,10 +21,10 @@ pub(super) enum ElectionLink {
 
 #[derive(Debug, Default)]
 pub(super) struct Peer {
+    pub record: PeerRecord,
+    /// The identified connection, and when it was made.
     pub link: Option<LinkId>,
     linked_at: Instant,
-    /// When the peer last closed its link.
-    pub lost_at: Option<Instant>,
     /// The newest dial that is not connected yet, and since when.
     pub dialling: Option<(LinkId, Instant)>,
     /// A peer with a larger id has been asked to dial back. It is not asked again before this.
@@ -41,16 +35,13 @@ pub(super) struct Peer {
     pub last_message: Option<Bytes>,
     /// Whether the last message still has to be sent.
     pub has_unsent: bool,
-    /// The last dial failed, and the peer has not connected since.
-    pub refused: bool,
+    /// The peer is not dialled before this.
     pub redial_at: Option<Instant>,
+    /// The last pause between two dials.
     backoff_ms: u64,
-    /// It has sent something on its present link.
+    /// The peer has sent something on its present link.
     pub has_spoken: bool,
-    /// The quickest dial so far: one round trip, and those of TLS.
-    dial_ms: Option<u64>,
-    /// More than one dial was timed.
-    is_dial_confirmed: bool,
+    /// The peer's last notification had neither a stamp nor a card, as Apache's.
     pub is_unstamped: bool,
     pub silence: Silence,
     pub foreign: Option<Foreign>,
@@ -59,41 +50,42 @@ pub(super) struct Peer {
 impl Peer {
     /// Resets the backoff: the peer has connected, or a new election begins.
     pub fn forget_failures(&mut self) {
-        self.refused = false;
+        self.record.refuses_dials = false;
         self.redial_at = None;
         self.backoff_ms = 0;
     }
 
     /// The backoff stays until the peer has spoken.
     pub fn on_dialled(&mut self, took_ms: u64) {
-        (self.dialling, self.refused, self.redial_at) = (None, false, None);
-        // A longer dial has lost a packet, or has met a paused peer.
-        let is_repeated =
-            took_ms >= SYN_RETRY_MS || took_ms >= SYN_RETRY_MS_MIN && mark("an early second SYN is no distance");
-        if !is_repeated {
-            self.is_dial_confirmed = self.dial_ms.is_some();
-            self.dial_ms = Some(self.dial_ms.map_or(took_ms, |ms| ms.min(took_ms)));
-        }
+        self.dialling = None;
+        self.redial_at = None;
+        self.record.refuses_dials = false;
+        self.record.round_trip.on_dial(took_ms);
+    }
+
+    pub fn on_connected(&mut self) {
+        self.record.dial_failure = None;
+        self.silence.restart(None);
     }
 
     pub fn on_received(&mut self, now: Instant) {
-        self.silence.on_received(now);
-        if !std::mem::replace(&mut self.has_spoken, true) && self.foreign.is_none() {
+        self.record.last_heard = Some(now);
+        self.silence.restart(Some(now));
+        if !self.has_spoken && self.foreign.is_none() {
             self.backoff_ms = 0;
         }
+        self.has_spoken = true;
     }
 
-    /// What a timer adds for this peer: a dial in each direction.
-    pub fn distance_ms(&self) -> u64 {
-        /// One slow dial may have met a stall. If the peer is that far, a timer expires and the next dial confirms it.
-        const LONE_DIAL_MS_MAX: u64 = 150;
-        let dial_ms = self.dial_ms.unwrap_or(0);
-        let is_doubted = dial_ms > LONE_DIAL_MS_MAX && !self.is_dial_confirmed && mark("one slow dial is no distance");
-        2 * if is_doubted { LONE_DIAL_MS_MAX } else { dial_ms }
+    /// An election or a suspicion begins: only what the peer does from now on counts.
+    pub fn forget_silence(&mut self) {
+        self.record.last_heard = None;
+        self.record.dial_failure = None;
+        self.silence = Silence::default();
     }
 
     pub fn crossing_ms(&self) -> u64 {
-        CROSSING_MS + self.distance_ms()
+        timers::crossing_ms(self.record.distance_ms())
     }
 
     /// Drops the last message, which is out of date.
@@ -102,18 +94,18 @@ impl Peer {
         self.has_unsent = false;
     }
 
-    /// How long to wait after another failure.
-    pub fn back_off(&mut self, min_ms: u64, max_ms: u64) -> u64 {
-        self.backoff_ms = (self.backoff_ms * 2).clamp(min_ms, max_ms);
-        self.backoff_ms
+    /// Postpones the next dial after a failure.
+    pub fn back_off(&mut self, now: Instant) {
+        self.backoff_ms = timers::redial_pause_ms(self.backoff_ms);
+        self.redial_at = Some(now.plus_ms(self.backoff_ms));
     }
 
     /// Takes a new link; returns the one it replaces.
     pub fn adopt(&mut self, link: LinkId, now: Instant) -> Option<LinkId> {
-        self.silence.on_connected();
+        self.on_connected();
         self.linked_at = now;
         self.has_spoken = false;
-        self.lost_at = None;
+        self.record.closed_at = None;
         self.dial_back_until = None;
         self.dial_back = None;
         self.has_unsent = false;
@@ -128,7 +120,7 @@ impl Peer {
     pub fn may_be_dialled(&self, now: Instant) -> bool {
         let dialling = match self.dialling {
             // A dial that hangs gets another beside it when the peer asks to be dialled back.
-            Some((_, since)) => self.dial_back.is_none() || now < since.plus_ms(CROSSING_MS),
+            Some((_, since)) => self.dial_back.is_none() || now < since.plus_ms(timers::QUIET_MS),
             None => false,
         };
         self.link.is_none()
@@ -141,7 +133,7 @@ impl Peer {
     pub fn next_dial_at(&self) -> Option<Instant> {
         match self.dialling {
             _ if self.link.is_some() => None,
-            Some((_, since)) => self.dial_back.as_ref().map(|_| since.plus_ms(CROSSING_MS)),
+            Some((_, since)) => self.dial_back.as_ref().map(|_| since.plus_ms(timers::QUIET_MS)),
             None => self.dial_back_until.max(self.redial_at),
         }
     }

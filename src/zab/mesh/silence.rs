@@ -8,40 +8,26 @@ use ringkeeper_wire::marks::mark;
 
 use super::peer::ElectionLink;
 use super::{LinkIds, Mesh, MeshEffect};
+use crate::detector::timers::{self, ASK_AGAIN_MS, PARALLEL_DIAL_MS, QUIET_MS};
 
-/// How long a voter may be silent before it is asked: at first, and once it has sent something in this election.
-const ASK_AFTER_MS: u64 = 250;
-const ASK_AGAIN_MS: u64 = 1_000;
+/// So many hanging dials to a peer get another beside them in one election.
+const PARALLEL_DIALS_MAX: u32 = 12;
 
-/// How long a voter has for the answer. The time doubles with each redial in this election.
-const ANSWER_MS_MIN: u64 = 500;
-const ANSWER_MS_MAX: u64 = 2_000;
-
-/// So many dials in one election are repeated after so long. The kernel would try again only after one and three seconds.
-const QUICK_DIALS: u32 = 12;
-const QUICK_DIAL_MS: u64 = 400;
-
-/// How long a peer has been silent, and what was done about it.
+/// What has been done about a peer's silence in this election.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
-    /// When the peer last sent something in this election.
-    last_seen: Option<Instant>,
     /// Since when the peer is silent on its present link; `None` until the next tick.
     since: Option<Instant>,
+    /// When the unanswered question was sent.
     asked_at: Option<Instant>,
     redials: u32,
-    quick_dials: u32,
-    /// The driver's reason for the last failed dial.
-    failure: Option<String>,
+    parallel_dials: u32,
 }
 
 impl Silence {
-    pub fn on_received(&mut self, now: Instant) {
-        (self.last_seen, self.since, self.asked_at) = (Some(now), Some(now), None);
-    }
-
-    pub fn on_connected(&mut self) {
-        (self.since, self.asked_at, self.failure) = (None, None, None);
+    pub fn restart(&mut self, since: Option<Instant>) {
+        self.since = since;
+        self.asked_at = None;
     }
 }
 
@@ -57,11 +43,10 @@ impl Mesh {
     ) {
         let mut dead = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(id, _)| self.view.is_voter(**id)) {
-            let (Some(link), distance_ms, silence) = (peer.link, peer.distance_ms(), &mut peer.silence) else {
-                continue;
-            };
-            let answer_ms = (ANSWER_MS_MIN << silence.redials.min(8)).min(ANSWER_MS_MAX) + distance_ms;
-            let silent_ms = if silence.last_seen.is_some() { ASK_AGAIN_MS } else { ASK_AFTER_MS };
+            let Some(link) = peer.link else { continue };
+            let silence = &mut peer.silence;
+            let answer_ms = timers::answer_ms(silence.redials, peer.record.distance_ms());
+            let silent_ms = if peer.record.last_heard.is_some() { ASK_AGAIN_MS } else { QUIET_MS };
             match silence.asked_at {
                 None if now.millis_since(*silence.since.get_or_insert(now)) >= silent_ms => {
                     silence.asked_at = Some(now);
@@ -82,12 +67,12 @@ impl Mesh {
     /// Dials again beside each dial that hangs, so that a network which has healed is found soon.
     pub fn redial_hanging(&mut self, now: Instant, ids: &mut LinkIds, out: &mut Vec<MeshEffect>) {
         let hangs = |(_, since): &mut (LinkId, Instant)| {
-            now.millis_since(*since) >= QUICK_DIAL_MS && mark("a hanging dial is replaced")
+            now.millis_since(*since) >= PARALLEL_DIAL_MS && mark("a hanging dial is replaced")
         };
         let mut hanging = Vec::new();
-        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.silence.quick_dials < QUICK_DIALS) {
+        for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.silence.parallel_dials < PARALLEL_DIALS_MAX) {
             if peer.dialling.take_if(hangs).is_some() {
-                peer.silence.quick_dials += 1;
+                peer.silence.parallel_dials += 1;
                 hanging.push(*id);
             }
         }
@@ -96,7 +81,7 @@ impl Mesh {
 
     /// Whether the process of server `id` seems to have ended: it has no connection, and the last dial has failed.
     pub fn is_down(&self, id: ServerId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.refused)
+        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.record.refuses_dials)
     }
 
     /// Whether the last notification of server `id` had neither a stamp nor a card, as Apache's.
@@ -115,30 +100,29 @@ impl Mesh {
 
     /// Whether server `id` has closed its connection and has not come back.
     pub fn has_lost(&self, id: ServerId) -> bool {
-        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.lost_at.is_some())
+        self.peers.get(&id).is_some_and(|peer| peer.link.is_none() && peer.record.closed_at.is_some())
     }
 
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         if let Some(ElectionLink::Dialling { to, .. }) = self.links.get(&link)
             && let Some(peer) = self.peers.get_mut(to)
         {
-            peer.silence.failure = Some(why.to_owned());
+            peer.record.dial_failure = Some(why.to_owned());
         }
     }
 
     /// Why server `id` takes no part in the election, for the operator; `None` if it answers.
     pub fn absence(&self, id: ServerId, now: Instant) -> Option<&str> {
         let peer = self.peers.get(&id)?;
-        let is_active = peer.silence.last_seen.is_some_and(|at| now.millis_since(at) <= ASK_AGAIN_MS + ANSWER_MS_MAX);
-        Some(match (peer.link, &peer.silence.failure) {
+        Some(match (peer.link, &peer.record.dial_failure) {
             _ if peer.foreign.is_some() => "it has the data of another ensemble",
-            (Some(_), _) if is_active => return None,
+            (Some(_), _) if peer.record.is_heard(now) => return None,
             (Some(_), _) => "it is connected and says nothing: its process or its disk may stand still",
             (None, Some(failure)) => failure,
-            (None, None) if peer.dial_back_until.is_some() || peer.lost_at.is_some() => {
+            (None, None) if peer.dial_back_until.is_some() || peer.record.closed_at.is_some() => {
                 "it takes the call and does not answer: it may stand still, refuse this server, or fail to dial it back (see its log)"
             }
-            (None, None) if peer.refused => "it cannot be connected to",
+            (None, None) if peer.record.refuses_dials => "it cannot be connected to",
             (None, None) => "the call is not answered",
         })
     }

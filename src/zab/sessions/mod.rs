@@ -3,7 +3,7 @@
 mod expiry;
 mod hold;
 #[cfg(test)]
-mod models;
+pub(crate) mod models;
 mod peers;
 mod send_queue;
 mod touch_record;

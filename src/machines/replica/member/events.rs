@@ -7,23 +7,22 @@
 //! queue before it returns. An event with several phases calls it once for each, so that each phase sees the outcome of
 //! the one before.
 
-use std::collections::VecDeque;
+use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{Service, ToReplica};
-use ringkeeper_state::tree::{PREFETCHED, Tree};
-use ringkeeper_wire::base::{AuthIds, Epoch, LinkId, Now, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::{request, txn};
-use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
+use ringkeeper_wire::base::{AuthIds, Epoch, LinkId, Now, ServerId, SessionId};
 
 use super::Member;
 use super::epoch_change::plan::TransferError;
 use super::links::LinkKind;
-use super::role::Role;
+use super::role::{Departure, Master, Role};
+use super::steps::{Step, Steps};
+use super::write_path::{count_acks, on_durable};
+use super::{keeper, writers};
 use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
-use crate::replica::{Effects, Ending, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
+use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
 
 /// The core, the time and the effects, as the replica lends them to its member for one event.
 pub struct Turn<'a> {
@@ -59,9 +58,17 @@ impl Member {
                 Step::Mesh(effect) => self.on_mesh_effect(effect, cx),
                 Step::Election(effect) => self.on_election_effect(effect, cx),
                 Step::Leader(effect) => self.on_leader_effect(effect, cx),
-                Step::Learner(effect) => self.on_learner_effect(effect, cx),
+                Step::Learner(effect) => {
+                    if let Err(departure) = self.on_learner_effect(effect, cx) {
+                        self.leave_role(departure, cx);
+                    }
+                }
                 Step::Master(effect) => self.on_master_effect(effect, cx),
-                Step::CountAcks => self.count_acks(cx),
+                Step::CountAcks => {
+                    if let Role::Leading(leader) = &mut self.role {
+                        count_acks(leader, &mut self.clients, cx);
+                    }
+                }
             }
         }
         cx.core.release(cx.out);
@@ -84,11 +91,18 @@ impl Member {
         }
     }
 
+    pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
+        match self.links.get(link) {
+            Some(LinkKind::Leader) => self.diagnostics.on_dial_failed(why),
+            _ => self.ensemble.voting.on_dial_failed(link, why),
+        }
+    }
+
     /// A batch is on disk: for a leader that is its own acknowledgement, for a learner what it may acknowledge.
     pub fn on_batch_landed(&mut self, batch: BatchId, turn: &mut Turn<'_>) {
         turn.core.disk().land(batch, turn.now);
         self.stalls.on_batch_landed();
-        self.handle(turn, Member::on_durable);
+        self.handle(turn, |member, cx| on_durable(&mut member.role, &member.ensemble.tuning, cx));
         self.handle(turn, Member::look_when_at_rest);
         self.handle(turn, |member, cx| {
             member.end_epoch_when_done(cx);
@@ -102,38 +116,43 @@ impl Member {
 
     pub fn on_tick(&mut self, turn: &mut Turn<'_>) {
         turn.core.sessions.clock.advance(turn.now.mono);
-        self.handle(turn, |member, cx| member.voting.tick_mesh(cx));
+        self.handle(turn, |member, cx| member.ensemble.voting.tick_mesh(cx));
         self.handle(turn, Member::tick_election);
         self.handle(turn, Member::tick_stalls);
         self.handle(turn, |member, cx| {
-            member.tick_membership(cx);
+            member.ensemble.tick_membership(&member.role, cx);
             member.tick_role(cx);
         });
         self.handle(turn, |member, cx| {
-            member.agree_on_identity();
-            member.tick_writer_notes(cx);
-            member.leases.renew_as_leader(&member.role, member.service(), cx);
+            if let Role::Leading(leader) = &mut member.role {
+                member.ensemble.agree_on_identity(leader);
+                member.clients.renew_lease_as_leader(leader, cx);
+            }
+            if let Some(learners) = member.role.learners() {
+                writers::tick_notes(learners, cx);
+            }
             member.tick_epoch_change(cx);
             member.tick_hold(cx);
-            member.tick_keeper(cx);
-            member.review_peers(cx.core);
+            if let Role::Leading(leader) = &mut member.role {
+                keeper::tick(leader, &mut member.clients, &mut member.epoch_change, cx);
+                member.ensemble.review_peers(leader, cx.core);
+            }
         });
         self.handle(turn, |member, cx| {
             member.serve_read_only_when_due(cx);
-            for link in member.links.overdue(member.settings.init_ms(), cx.now.mono) {
+            for link in member.links.overdue(member.ensemble.settings.init_ms(), cx.now.mono) {
                 member.close_link(link, cx.out); // An early learner of a server that was not elected.
             }
             member.look_when_at_rest(cx);
         });
         self.handle(turn, |member, cx| {
-            member.diagnostics.tick(&member.role, &member.voting, &member.stalls, &member.settings, cx.now.mono);
-            member.expiry.vouch_for_lost_observers(&mut member.role, cx);
+            member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now.mono);
             member.expire_sessions(cx);
-            if member.orders() && !cx.core.restore.is_under_way() {
+            if member.role.orders() && !cx.core.restore.is_under_way() {
                 cx.core.reap(cx.now);
             }
-            let is_needed = member.role.has_learners() && member.role.learners().need_journal();
-            if !is_needed && !member.learner_sync.reads_journal() && member.is_in_epoch() {
+            let is_journal_needed = member.role.learners().is_some_and(|learners| learners.need_journal());
+            if !is_journal_needed && !member.learner_sync.reads_journal() && member.role.is_in_epoch() {
                 cx.core.storage.purge_when_due(cx.core.zxids.committed, cx.now, cx.out);
             }
             member.manage_space(cx);
@@ -151,7 +170,11 @@ impl Member {
     /// The driver has carried a [`RewindOrder`](crate::replica::RewindOrder) out.
     pub fn on_rewound(&mut self, outcome: Rewound, turn: &mut Turn<'_>) {
         turn.core.on_rewound(outcome, turn.out);
-        self.handle(turn, Member::finish_truncation);
+        self.handle(turn, |member, cx| {
+            if let Some(mut handler) = member.follow_handler() {
+                handler.finish_truncation(cx);
+            }
+        });
         self.handle(turn, Member::look_when_at_rest);
     }
 
@@ -162,7 +185,7 @@ impl Member {
 
     /// The operator wants another leader; see [`Replica::hand_over`](crate::replica::Replica::hand_over).
     pub fn on_hand_over(&mut self, wanted: Option<ServerId>, turn: &mut Turn<'_>) -> Result<ServerId, TransferError> {
-        self.handle(turn, |member, cx| member.epoch_change.ask_successor(wanted, &mut member.role, cx))
+        self.handle(turn, |member, cx| member.epoch_change.ask_successor(wanted, member.role.established_leader(), cx))
     }
 
     /// See [`Replica::end_session`](crate::replica::Replica::end_session).
@@ -178,41 +201,50 @@ impl Member {
     /// News of the thread that reads the journal for learners.
     pub fn on_stretch(&mut self, news: StretchNews, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| {
-            if let Some(link) = member.learner_sync.on_stretch(news, &mut member.role, cx) {
-                member.fall_back_to_snapshot(link, cx);
+            if let Some(mut handler) = member.sync_handler() {
+                handler.on_stretch(news, cx);
             }
         });
     }
 
     /// The driver has delivered all the events it had: whatever has queued becomes the next write.
     pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
-        if !self.held.is_empty() {
-            self.handle(turn, Member::resume_when_due);
+        if !self.clients.queued.is_empty() && !self.lacks_leader(turn.now.mono) {
+            self.handle(turn, |member, cx| member.resume(BTreeSet::new(), cx));
         }
         self.handle(turn, |member, cx| {
-            if member.voting.has_appointment() {
-                member.leave_role("the new list of servers gives this one another role, or another leader", cx);
+            if member.ensemble.voting.has_appointment() {
+                let why = "the new list of servers gives this one another role, or another leader";
+                member.leave_role(Departure::dropping_clients(why), cx);
             }
             member.resume_reconfig_when_due(cx);
             member.continue_epoch_change(cx);
-            match &mut member.role {
-                Role::Leading(leader) => cx.steps.leader(|out| leader.start_due_round(out)),
-                _ => member.commit_early(cx),
+            if let Role::Leading(leader) = &mut member.role {
+                cx.steps.leader(|out| leader.start_due_round(out));
+            } else if let Some(mut handler) = member.follow_handler()
+                && let Err(departure) = handler.commit_early(cx)
+            {
+                member.leave_role(departure, cx);
             }
         });
-        self.handle(turn, Member::send_proposals); // Followers first, so that their disks write while ours does.
+        // Followers first, so that their disks write while ours does.
+        self.handle(turn, |member, cx| {
+            if let Some(mut master) = member.role.master() {
+                master.send_proposals(cx);
+            }
+        });
         if let Role::Leading(leader) = &self.role {
             let Core { telemetry, zxids, .. } = &mut *turn.core;
             telemetry.ack_timer.on_turn_end(leader, zxids.proposed, turn.now.mono, &mut telemetry.metrics);
         }
-        if !self.is_unadopted(turn.core) && !self.voting.is_tree_tainted() {
-            turn.core.disk().start_due_snapshot(self.snapshot_epoch().0, turn.now, turn.out);
+        if !self.data.is_unadopted(&self.ensemble.settings, turn.core) && !self.ensemble.voting.is_tree_tainted() {
+            turn.core.disk().start_due_snapshot(self.data.snapshot_epoch(&self.role).0, turn.now, turn.out);
         }
         turn.core.disk().open_waiting_snapshot(turn.now, turn.out);
         turn.core.disk().write_next(turn.now, turn.out);
         turn.core.release(turn.out);
         turn.core.forget_checkpoints();
-        self.requests.forget_answered(turn.core);
+        self.clients.requests.forget_answered(turn.core);
         self.check(turn.core);
     }
 
@@ -220,9 +252,10 @@ impl Member {
     fn check(&self, core: &Core) {
         core.check();
         assert!(core.proposals.unsent.is_empty(), "something was ordered and not sent");
-        let is_alone = self.service() == Service::Everybody && !self.is_in_epoch() && self.hold.is_none();
+        let is_alone =
+            self.clients.service() == Service::Everybody && !self.role.is_in_epoch() && self.clients.hold.is_none();
         assert!(!is_alone, "clients are served without a leader");
-        assert!(self.hold.is_none() || !self.is_in_epoch(), "a hold outlasts the beginning of an epoch");
+        assert!(self.clients.hold.is_none() || !self.role.is_in_epoch(), "a hold outlasts the beginning of an epoch");
     }
 
     fn route_peer_news(&mut self, news: PeerNews<'_>, cx: &mut Context<'_>) {
@@ -233,15 +266,25 @@ impl Member {
                 match port {
                     PeerPort::Election => {
                         self.links.set(link, LinkKind::Election);
-                        self.voting.on_accepted(link, from, cx);
+                        self.ensemble.voting.on_accepted(link, from, cx);
                     }
                     PeerPort::Quorum => self.accept_learner(link, from.ip(), cx),
-                    PeerPort::Observers => self.accept_observer(link, from.ip(), cx),
+                    PeerPort::Observers => match self.role.master() {
+                        Some(Master::OfObservers(master)) => {
+                            self.links.set(link, LinkKind::Learner);
+                            cx.steps.master(|out| master.on_link(link, from.ip(), now, out));
+                        }
+                        _ => cx.out.peer.push(PeerEffect::Close { link }),
+                    },
                 }
             }
             PeerNews::Connected { link } => match self.links.get(link) {
-                Some(LinkKind::Election) => self.voting.on_connected(link, cx),
-                Some(LinkKind::Leader) => cx.steps.learner(|out| self.role.learner().on_connected(now, out)),
+                Some(LinkKind::Election) => self.ensemble.voting.on_connected(link, cx),
+                Some(LinkKind::Leader) => {
+                    if let Some(following) = self.role.following() {
+                        cx.steps.learner(|out| following.learner.on_connected(now, out));
+                    }
+                }
                 Some(LinkKind::DialCheck) => {
                     self.dial_checks.on_connected(link, now);
                     self.close_link(link, cx.out);
@@ -249,13 +292,15 @@ impl Member {
                 Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
             },
             PeerNews::Bytes { link, bytes } => match self.links.get(link) {
-                Some(LinkKind::Election) => self.voting.on_bytes(link, bytes, cx),
-                Some(LinkKind::Learner) => self.on_learner_bytes(link, bytes, cx),
+                Some(LinkKind::Election) => self.ensemble.voting.on_bytes(link, bytes, cx),
+                Some(LinkKind::Learner) => {
+                    if let Some(mut master) = self.role.master() {
+                        master.on_bytes(link, bytes, &mut self.clients, cx);
+                    }
+                }
                 Some(LinkKind::Leader) => {
-                    cx.steps.learner(|out| self.role.learner().on_bytes(bytes, now, out));
-                    self.receive_writer_notes(cx);
-                    for relay in self.role.learner().take_relays() {
-                        self.leases.touches.on_relay(&relay, self.leases.quorum_confirmed_at(), now);
+                    if let Some(mut handler) = self.follow_handler() {
+                        handler.on_bytes(bytes, cx);
                     }
                 }
                 Some(LinkKind::Early { .. }) => {
@@ -267,210 +312,86 @@ impl Member {
                 Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
             },
             PeerNews::Drained { link } => match self.links.get(link) {
-                Some(LinkKind::Learner) => cx.steps.master(|out| self.role.learners().on_drained(link, now, out)),
-                Some(LinkKind::Leader) => self.role.following().connection.on_drained(cx.out),
+                Some(LinkKind::Learner) => {
+                    if let Some(learners) = self.role.learners() {
+                        cx.steps.master(|out| learners.on_drained(link, now, out));
+                    }
+                }
+                Some(LinkKind::Leader) => {
+                    if let Some(following) = self.role.following() {
+                        following.connection.on_drained(cx.out);
+                    }
+                }
                 _ => {}
             },
             PeerNews::Closed { link } => match self.links.remove(link) {
-                Some(LinkKind::Election) => self.voting.on_closed(link, cx),
+                Some(LinkKind::Election) => self.ensemble.voting.on_closed(link, cx),
                 Some(LinkKind::Learner) => {
                     self.learner_sync.forget_stretch(link, cx.out);
-                    self.role.learners().on_gone(link);
+                    if let Some(learners) = self.role.learners() {
+                        learners.on_gone(link);
+                    }
                 }
-                Some(LinkKind::Leader) => self.on_leader_closed(cx),
+                Some(LinkKind::Leader) => {
+                    if let Some(mut handler) = self.liveness_handler()
+                        && let Err(departure) = handler.on_link_closed(now)
+                    {
+                        self.leave_role(departure, cx);
+                    }
+                }
                 Some(LinkKind::DialCheck) => self.dial_checks.on_failed(link),
                 Some(LinkKind::Early { .. }) | None => {}
             },
-            PeerNews::EpochWritten { file, epoch } => self.on_epoch_written(file, Epoch(epoch), cx),
+            PeerNews::EpochWritten { file, epoch } => {
+                self.stalls.on_file_written();
+                self.data.on_epoch_written(file, Epoch(epoch), cx);
+                self.role.on_epoch_written(file, cx);
+            }
             PeerNews::ListsWritten => {
                 cx.core.storage.files_before_next_batch -= 1;
                 self.stalls.on_file_written();
                 if let Role::Following(following) = &mut self.role {
-                    following.answer_pings(&self.settings, cx);
+                    following.answer_pings(&self.ensemble.settings, cx);
                 }
-                self.on_durable(cx);
+                on_durable(&mut self.role, &self.ensemble.tuning, cx);
             }
             PeerNews::OracleSays { yes } => {
                 match &mut self.role {
-                    Role::Leading(leader) => cx.steps.leader(|out| leader.on_oracle(yes, now, out)),
-                    Role::Looking => self.voting.on_oracle(yes, cx),
+                    Role::Leading(leader) => {
+                        cx.steps.leader(|out| leader.on_oracle(yes, now, out));
+                        self.clients.renew_lease_as_leader(leader, cx);
+                    }
+                    Role::Looking => self.ensemble.voting.on_oracle(yes, cx),
                     Role::Resting | Role::Following(_) => {} // Nobody waits for this answer any more.
                 }
-                self.leases.renew_as_leader(&self.role, self.service(), cx);
             }
         }
     }
 }
 
-/// An effect of a protocol machine that has not been carried out yet.
-#[derive(Debug)]
-enum Step {
-    Mesh(MeshEffect),
-    Election(ElectionEffect),
-    Leader(LeaderEffect),
-    Learner(LearnerEffect),
-    /// From the machine that has the learners: the leader, or the observer master.
-    Master(MasterEffect),
-    /// Count the learners' acknowledgements; see [`Leader::commit`](ringkeeper_zab::Leader::commit).
-    CountAcks,
-}
-
-impl Step {
-    /// The znode that the step will probably look up.
-    fn path(&self) -> Option<&[u8]> {
-        match self {
-            Step::Learner(LearnerEffect::Proposal { record, .. } | LearnerEffect::Inform { record, .. }) => {
-                txn::first_path(record)
-            }
-            Step::Leader(LeaderEffect::Learner(MasterEffect::Request { request, .. })) => {
-                request::first_path(&request.body)
-            }
-            _ => None,
-        }
-    }
-
-    /// Whether the step means nothing once the present role is over.
-    fn is_of_role(&self) -> bool {
-        !matches!(self, Step::Mesh(_) | Step::Election(_))
-    }
-}
-
-/// A step of a role that is carried out even though the role has ended.
-pub enum LastStep {
-    SendToLearner { link: LinkId, bytes: Bytes },
-    SendToLeader { bytes: Bytes },
-    Commit { zxid: Zxid, record: Bytes },
-}
-
-/// The step queue between two events, when it is empty and out of reach.
-pub struct IdleSteps(Option<Box<Steps>>);
-
-impl Default for IdleSteps {
-    fn default() -> IdleSteps {
-        let steps =
-            Steps { queue: VecDeque::new(), prefetched: 0, leader_effects: Vec::new(), learner_effects: Vec::new() };
-        IdleSteps(Some(Box::new(steps)))
-    }
-}
-
-/// A queue of so many steps comes from several writes, so prefetching pays.
-const PREFETCH_STEPS_MIN: usize = 8;
-
-/// First in, first out: a step that follows from another one comes behind everything that was queued before it.
-pub struct Steps {
-    queue: VecDeque<Step>,
-    /// For so many of the next steps the znodes have been prefetched.
-    prefetched: usize,
-    /// Buffers, empty between two calls, kept for their capacity.
-    leader_effects: Vec<LeaderEffect>,
-    learner_effects: Vec<LearnerEffect>,
-}
-
-impl Steps {
-    /// Calls the leader's machine, and queues its effects. The next four do the same for the other machines.
-    pub fn leader<R>(&mut self, call: impl FnOnce(&mut Vec<LeaderEffect>) -> R) -> R {
-        let result = call(&mut self.leader_effects);
-        self.queue.extend(self.leader_effects.drain(..).map(Step::Leader));
-        result
-    }
-
-    pub fn learner<R>(&mut self, call: impl FnOnce(&mut Vec<LearnerEffect>) -> R) -> R {
-        let result = call(&mut self.learner_effects);
-        self.queue.extend(self.learner_effects.drain(..).map(Step::Learner));
-        result
-    }
-
-    pub fn master<R>(&mut self, call: impl FnOnce(&mut Vec<MasterEffect>) -> R) -> R {
-        self.collect(call, Step::Master)
-    }
-
-    pub fn mesh<R>(&mut self, call: impl FnOnce(&mut Vec<MeshEffect>) -> R) -> R {
-        self.collect(call, Step::Mesh)
-    }
-
-    pub fn election<R>(&mut self, call: impl FnOnce(&mut Vec<ElectionEffect>) -> R) -> R {
-        self.collect(call, Step::Election)
-    }
-
-    fn collect<E, R>(&mut self, call: impl FnOnce(&mut Vec<E>) -> R, step: impl Fn(E) -> Step) -> R {
-        let mut effects = Vec::new();
-        let result = call(&mut effects);
-        self.queue.extend(effects.into_iter().map(step));
-        result
-    }
-
-    pub fn count_acks(&mut self) {
-        self.queue.push_back(Step::CountAcks);
-    }
-
-    /// Takes out the steps of the role that ends. Bytes for its links still leave, and commits are still carried out:
-    /// returns those, oldest first. Its other steps are dropped.
-    pub fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
-        let (of_role, others): (VecDeque<Step>, _) = self.queue.drain(..).partition(Step::is_of_role);
-        self.queue = others;
-        of_role.into_iter().filter_map(|step| match step {
-            Step::Leader(LeaderEffect::Learner(MasterEffect::Send { link, bytes }))
-            | Step::Master(MasterEffect::Send { link, bytes }) => Some(LastStep::SendToLearner { link, bytes }),
-            Step::Learner(LearnerEffect::Send { bytes }) => Some(LastStep::SendToLeader { bytes }),
-            Step::Leader(LeaderEffect::Commit { zxid, record }) => Some(LastStep::Commit { zxid, record }),
-            _ => None,
-        })
-    }
-
-    /// Whether a commit is among the steps.
-    pub fn has_commits(&self) -> bool {
-        self.queue.iter().any(|step| matches!(step, Step::Leader(LeaderEffect::Commit { .. })))
-    }
-
-    /// The next step. The znodes of a long queue's steps are fetched from `tree` together.
-    fn pop(&mut self, tree: &Tree) -> Option<Step> {
-        if self.prefetched == 0 && self.queue.len() >= PREFETCH_STEPS_MIN {
-            self.prefetched = self.queue.len().min(PREFETCHED);
-            tree.prefetch(self.queue.range(..self.prefetched).filter_map(Step::path));
-        }
-        self.prefetched = self.prefetched.saturating_sub(1);
-        self.queue.pop_front()
-    }
-}
-
-/// What the replica's tests see of a member, and do to it behind its driver's back.
+/// What the replica's tests do to a member behind its driver's back.
 #[cfg(test)]
 mod test_access {
     use ringkeeper_wire::base::Origin;
-    use ringkeeper_zab::CommittedLog;
 
     use super::*;
-    use crate::replica::EnsembleSettings;
-    use crate::replica::member::clients::sessions::Clients;
     use crate::replica::member::learner::forwarding::creation;
 
     impl Member {
         /// Ends the election with this result.
         pub fn elect(&mut self, leader: ServerId, turn: &mut Turn<'_>) {
-            self.handle(turn, |member, cx| member.voting.elect(leader, cx));
+            self.handle(turn, |member, cx| member.ensemble.voting.elect(leader, cx));
         }
 
         /// Asks the leader to open a session with this id.
         pub fn request_session(&mut self, session: SessionId, timeout_ms: i32, client: Origin, turn: &mut Turn<'_>) {
             self.handle(turn, |member, cx| {
-                member.requests.send(creation(session, timeout_ms, client), member.role.learner(), cx);
+                member.follow_handler().unwrap().send(creation(session, timeout_ms, client), cx);
             });
         }
 
         pub fn is_looking(&self) -> bool {
             matches!(self.role, Role::Looking)
-        }
-
-        pub fn settings(&self) -> &EnsembleSettings {
-            &self.settings
-        }
-
-        pub fn clients(&self) -> &Clients {
-            &self.clients
-        }
-
-        pub fn committed_log(&self) -> &CommittedLog {
-            self.learner_sync.committed_log()
         }
     }
 }

@@ -10,29 +10,32 @@
 //! logged, and the next leader decides whether it was committed. The server votes only when nothing is on its way to
 //! the disk, because its vote says what the disk holds (spec: quorum 5, 22; ZOOKEEPER-2845, 4712).
 //!
+//! [`Member`] routes events and changes the role. Its *parts* own the state, and do not know `Member`. A *handler*
+//! borrows the state of one role and a few parts, and does that role's work.
+//!
 //! | where | job |
 //! |---|---|
-//! | `events.rs` | every event enters here, and the steps that it causes are carried out here |
+//! | `events.rs`, `steps.rs` | every event enters here, and the steps that it causes are carried out here |
+//! | `role.rs`, `handlers.rs` | the state of each role, and what its handlers may touch |
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
+//! | `ensemble.rs`, `peers.rs` | who the other members are, and what they can do |
 //! | `writers.rs` | the notes on who made each transaction |
-//! | `peers.rs` | what the other members can do |
 //! | `keeper.rs` | ClickHouse Keeper's feature flags and words |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
 //! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
-//! | `learner/` | following and observing: dialling, synchronization, forwarded requests |
+//! | `learner/` | following and observing: dialling, synchronization, forwarded requests, a silent leader |
 //! | `clients/` | the session protocol (`zab/sessions.md`), local sessions, read barriers, read-only mode, shutdown |
 //! | `reconfig/` | the list of servers |
 //! | `epoch_change/` | planned epochs: zxid rollover, leadership transfer, restore of a backup |
-//!
-//! In each folder, `mod.rs` has the methods of [`Member`], which coordinate. Most other files have a part: a struct
-//! with private state that does not know `Member`, and is given only what it needs.
 //!
 //! Source: ZK: QuorumPeer.run.
 
 mod clients;
 mod election;
+mod ensemble;
 mod epoch_change;
 mod events;
+mod handlers;
 mod keeper;
 mod leader;
 mod learner;
@@ -41,83 +44,48 @@ mod peers;
 mod reconfig;
 mod report;
 mod role;
+mod steps;
 mod write_path;
 mod writers;
 
 use bytes::Bytes;
-use clients::barriers::Barriers;
-use clients::expiry::Expiry;
-use clients::hold::Held;
-use clients::leases::Leases;
-use clients::moves::Moves;
-use clients::requests::Requests;
-use clients::sessions::Clients;
-use election::diagnostics::Diagnostics;
-use election::epochs::EpochFiles;
-use election::false_alarms::FalseAlarms;
-use election::stalls::DiskStalls;
-use election::voting::Voting;
-use epoch_change::plan::EpochChange;
-use epoch_change::priority::Priority;
-use events::IdleSteps;
-use leader::dial_checks::DialChecks;
-use leader::learner_sync::LearnerSync;
-use learner::dialling::Dialler;
-use links::Links;
-use reconfig::membership::Membership;
-use ringkeeper_state::mail::Service;
 use ringkeeper_state::session::Ended;
-use ringkeeper_wire::base::{Epoch, Now, ServerId, SplitMix64, Zxid, limits};
-use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::sessions::{Hold, Peers};
-use role::Role;
+use ringkeeper_wire::base::{Now, SplitMix64, Zxid, limits};
+use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
+use ringkeeper_zab::detector::FalseAlarms;
 
+use self::clients::Clients;
+use self::election::data::DataState;
+use self::election::diagnostics::Diagnostics;
+use self::election::stalls::DiskStalls;
+use self::ensemble::{Ensemble, Tuning};
+use self::epoch_change::plan::EpochChange;
+use self::epoch_change::priority::Priority;
+pub use self::events::Turn;
+use self::leader::dial_checks::DialChecks;
+use self::leader::learner_sync::LearnerSync;
+use self::links::Links;
+use self::role::Role;
+use self::steps::IdleSteps;
 use crate::replica::core::Core;
 use crate::replica::recovery::CheckedEpochs;
-use crate::replica::{ApacheLimits, EmptyDisk, EnsembleSettings, PeerEffect};
-pub use events::Turn;
+use crate::replica::{EnsembleSettings, PeerEffect, ReplicaSettings};
 
 /// Lives on: the replication core of a member of an ensemble.
 pub struct Member {
-    settings: EnsembleSettings,
-    role: Role,
+    pub(super) role: Role,
+    pub(super) ensemble: Ensemble,
+    pub(super) data: DataState,
+    pub(super) clients: Clients,
+    pub(super) learner_sync: LearnerSync,
     steps: IdleSteps,
     links: Links,
-    voting: Voting,
-    membership: Membership,
-    learner_sync: LearnerSync,
-    dialler: Dialler,
     dial_checks: DialChecks,
-    clients: Clients,
-    requests: Requests,
-    leases: Leases,
+    false_alarms: FalseAlarms,
     epoch_change: EpochChange,
-    expiry: Expiry,
-    moves: Moves,
-    /// While this member is in no epoch, and keeps its clients.
-    hold: Option<Hold>,
-    /// How long that lasts at most in an election; with 0 clients are disconnected at once.
-    pub(super) hold_ms: u64,
-    held: Vec<Held>,
-    pub(super) false_alarms: FalseAlarms,
-    pub(super) apache_limits: Option<ApacheLimits>,
-    pub(super) early_commit_from_us: Option<u64>,
-    pub(super) priority: Priority,
-    pub(super) backlog_bytes_max: usize,
-    peers: Peers,
-    barriers: Barriers,
-    /// As the shards were last told.
-    has_keeper_writes: bool,
+    priority: Priority,
     stalls: DiskStalls,
     diagnostics: Diagnostics,
-    pub(super) epochs: EpochFiles,
-    /// The disk may be voted with: it is not damaged, nor truncated or lost in a way that only a leader can mend.
-    pub(super) may_vote: bool,
-    /// The disk was empty at the start, and no epoch has been adopted since. See
-    /// [`EmptyDisk::MayBeNew`].
-    is_newcomer: bool,
-    /// The zxid of the data at the start, if `backup restore --data-dir` has written it.
-    prepared: Option<Zxid>,
 }
 
 impl Member {
@@ -132,119 +100,67 @@ impl Member {
         seed: u64,
         turn: &mut Turn<'_>,
     ) -> Box<Member> {
-        let (last, is_damaged, now) = (turn.core.zxids.proposed, turn.core.storage.is_damaged(), turn.now);
-        let is_empty = last == Zxid::ZERO && snapshot_count == 0;
-        let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-        // With an epoch beside it, the lineage is known to be empty.
-        let is_newcomer = is_empty
-            && epochs.current == 0
-            && settings.empty_disk == EmptyDisk::MayBeNew
-            && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
+        let core = &mut *turn.core;
+        let now = turn.now;
         let mut member = Box::new(Member {
             role: Role::Resting,
+            data: DataState::at_start(&epochs, snapshot_count, prepared, &settings, core),
+            clients: Clients::new(&settings, core.settings.shard_count, now.mono),
+            learner_sync: LearnerSync::new(core.zxids.proposed, recent, settings.catch_up.commit_log_count),
+            ensemble: Ensemble::new(settings, seed, now.mono),
             steps: IdleSteps::default(),
             links: Links::default(),
-            voting: Voting::new(&settings, now.mono),
-            membership: Membership::default(),
-            learner_sync: LearnerSync::new(last, recent, settings.catch_up.commit_log_count),
-            dialler: Dialler::new(&settings, seed),
             dial_checks: DialChecks::default(),
-            clients: Clients::new(settings.tick_ms),
-            requests: Requests::default(),
-            leases: Leases::new(settings.me, turn.core.settings.shard_count, now.mono),
+            false_alarms: FalseAlarms::new(limits::LEADER_TIMEOUT_MS),
             epoch_change: EpochChange::default(),
-            expiry: Expiry::default(),
-            moves: Moves::default(),
-            hold: None,
-            hold_ms: limits::ELECTION_HOLD_MS,
-            held: Vec::new(),
-            false_alarms: FalseAlarms::default(),
-            apache_limits: None,
-            early_commit_from_us: None,
             priority: Priority::default(),
-            backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
-            peers: Peers::default(),
-            barriers: Barriers::default(),
-            has_keeper_writes: false,
             stalls: DiskStalls::default(),
             diagnostics: Diagnostics::new(now.mono),
-            epochs: EpochFiles::new(&epochs),
-            may_vote,
-            is_newcomer,
-            prepared,
-            settings,
         });
-        member.epochs.is_doubtful = is_damaged;
         turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
-        member.begin_session_ids(turn.core, now);
-        member.join(turn);
+        let ensemble = &mut member.ensemble;
+        begin_session_ids(ensemble, core, now);
+        core.proposals.are_wanted = true;
+        core.tree.checkpoint(core.zxids.proposed);
+        if ensemble.settings.local_sessions {
+            core.sessions.ended = Some(Ended::default());
+        }
+        ensemble.membership.note_disowned(&ensemble.settings, core);
+        ensemble.read_view(core, now, turn.out);
         member
     }
 
-    /// Chooses where the session ids of this run come from; see `session/ids.rs`.
-    fn begin_session_ids(&self, core: &mut Core, now: Now) {
-        let seed = self.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
-        core.sessions.ids.leave_gap(&mut SplitMix64(seed));
-        // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
-        if self.settings.observer || self.settings.me.0 != i64::from(core.settings.server_id) {
-            core.sessions.ids.scatter();
-        }
-    }
-
-    fn join(&mut self, turn: &mut Turn<'_>) {
-        let core = &mut *turn.core;
-        core.proposals.are_wanted = true;
-        core.tree.checkpoint(core.zxids.proposed);
-        if self.settings.local_sessions {
-            core.sessions.ended = Some(Ended::default());
-        }
-        self.membership.note_disowned(&self.settings, core);
-        self.read_view(core, turn.now, turn.out);
+    /// Once, before any event: the settings that Apache does not have.
+    pub fn tune(&mut self, settings: &ReplicaSettings) {
+        self.ensemble.tuning = Tuning {
+            hold_ms: settings.election_hold_ms,
+            apache_limits: settings.apache_limits,
+            early_commit_from_us: settings.early_commit_from_us,
+            backlog_bytes_max: settings.backlog_bytes_max,
+        };
+        self.false_alarms = FalseAlarms::new(settings.leader_timeout_ms);
+        self.priority.configured = settings.leader_priority;
     }
 
     /// Limits the committed transactions that are kept in memory for learners.
     pub fn limit_committed_log(&mut self, bytes: u64) {
-        self.learner_sync.limit_bytes(bytes.min(self.backlog_bytes_max as u64 / 2));
+        self.learner_sync.limit_bytes(bytes.min(self.ensemble.tuning.backlog_bytes_max as u64 / 2));
     }
 
-    /// See [`Role::leads`].
-    pub fn leads(&self) -> bool {
-        self.role.leads()
+    pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
+        self.ensemble.voting.credentials.set_fresh_id(fresh);
+        if let Some(kept) = kept {
+            self.ensemble.voting.set_identity(kept, self.role.learners());
+        }
     }
+}
 
-    /// See [`Role::orders`].
-    pub fn orders(&self) -> bool {
-        self.role.orders()
-    }
-
-    /// See [`Role::is_in_epoch`].
-    pub fn is_in_epoch(&self) -> bool {
-        self.role.is_in_epoch()
-    }
-
-    /// The leader of the epoch that this server is in.
-    pub fn leader(&self) -> Option<ServerId> {
-        self.is_in_epoch().then(|| self.voting.leader())
-    }
-
-    pub fn service(&self) -> Service {
-        self.clients.service()
-    }
-
-    /// The last epoch whose lineage this server has.
-    pub fn current_epoch(&self) -> Epoch {
-        self.epochs.current()
-    }
-
-    /// Whether the data is still as it was prepared, and has been in no epoch.
-    fn is_prepared(&self, core: &Core) -> bool {
-        self.prepared == Some(core.zxids.proposed)
-            && self.epochs.current() == Epoch::of(core.zxids.proposed)
-            && mark("prepared data votes only with its like")
-    }
-
-    /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.
-    pub fn has_lineage(&self) -> bool {
-        self.may_vote && !self.is_newcomer
+/// Chooses where the session ids of this run come from; see `session/ids.rs`.
+fn begin_session_ids(ensemble: &Ensemble, core: &mut Core, now: Now) {
+    let seed = ensemble.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
+    core.sessions.ids.leave_gap(&mut SplitMix64(seed));
+    // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
+    if ensemble.settings.observer || ensemble.settings.me.0 != i64::from(core.settings.server_id) {
+        core.sessions.ids.scatter();
     }
 }

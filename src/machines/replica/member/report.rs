@@ -10,7 +10,7 @@ use ringkeeper_wire::codec::vote::PeerState;
 use ringkeeper_zab::{Leader, LearnerReport};
 
 use super::Member;
-use super::election::DISK_FULL;
+use super::election::disk_faults::DISK_FULL;
 use super::events::Context;
 use super::links::Links;
 use super::role::Role;
@@ -28,11 +28,11 @@ impl Member {
     }
 
     pub fn report(&self, kind: SurveyKind, core: &Core, now: Now) -> ReplicaReport {
-        let lists_local = kind == SurveyKind::Dump && self.settings.local_sessions;
+        let lists_local = kind == SurveyKind::Dump && self.ensemble.settings.local_sessions;
         let report = core.report(kind, now);
         ReplicaReport {
             service: self.reported_service(),
-            host: host_facts(&report.host, &self.settings),
+            host: host_facts(&report.host, &self.ensemble.settings),
             server_state: self.state_name(),
             member: Some(self.member_report(kind, core, now)),
             local_session_count: self.clients.local().len() as u64,
@@ -43,16 +43,16 @@ impl Member {
 
     /// To operators and probes a member without a leader does not serve, though its clients stay.
     pub fn reported_service(&self) -> Service {
-        if self.hold.is_some() && !self.epoch_change.is_planned() || self.suspects_leader() {
+        if self.clients.hold.is_some() && !self.epoch_change.is_planned() || self.role.suspects_leader() {
             Service::Nobody
         } else {
-            self.service()
+            self.clients.service()
         }
     }
 
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
         let is_serving = self.reported_service() == Service::Everybody;
-        let (peer_state, epoch) = match (&self.role, self.voting.election().state()) {
+        let (peer_state, epoch) = match (&self.role, self.ensemble.voting.election().state()) {
             (Role::Leading(leader), _) if leader.is_established() => ("leading - broadcast", Epoch(leader.epoch())),
             (Role::Leading(leader), _) => ("leading - discovery", Epoch(leader.epoch())),
             (Role::Following(following), PeerState::Observing) => {
@@ -61,38 +61,38 @@ impl Member {
             (Role::Following(following), _) => {
                 (if is_serving { "following - broadcast" } else { "following - synchronization" }, following.epoch())
             }
-            _ => ("looking", self.epochs.current()),
+            _ => ("looking", self.data.epochs.current()),
         };
         let (leading, pending_proposals) = match &self.role {
             Role::Leading(leader) => {
                 (Some(leading(leader, core.telemetry.proposal_sizes, now)), leader.outstanding_count() as u64)
             }
-            _ => (None, self.requests.outstanding_count() as u64),
+            _ => (None, self.clients.requests.outstanding_count() as u64),
         };
         let (leader, observers) = match &self.role {
             Role::Following(following) => (Some(following.leader()), following.observer_count()),
             _ => (None, None),
         };
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
-        let follows = matches!(self.role, Role::Following(_)) && !self.settings.observer;
+        let follows = matches!(self.role, Role::Following(_)) && !self.ensemble.settings.observer;
         let disk_lags = follows && core.storage.journal.last_durable() < core.zxids.committed.min(core.zxids.proposed);
         let lacks_data = |id: &ServerId| {
             matches!(self.role, Role::Looking)
-                && self.voting.election().is_without_history(*id)
-                && self.voting.mesh().absence(*id, now.mono).is_none()
+                && self.ensemble.voting.election().is_without_history(*id)
+                && self.ensemble.voting.mesh().absence(*id, now.mono).is_none()
         };
-        let no_quorum_reason =
-            self.diagnostics.why_no_quorum(&self.role, &self.voting, &self.stalls, &self.settings, now.mono);
+        let no_quorum_reason = self.diagnostics.why_no_quorum(&self.role, &self.ensemble, &self.stalls, now.mono);
         MemberReport {
             no_quorum_reason,
-            voters_without_data: self.settings.view.voters().filter(lacks_data).collect(),
+            voters_without_data: self.ensemble.settings.view.voters().filter(lacks_data).collect(),
             foreign_members: self
+                .ensemble
                 .settings
                 .view
                 .members
                 .keys()
                 .copied()
-                .filter(|id| self.voting.mesh().is_foreign(*id))
+                .filter(|id| self.ensemble.voting.mesh().is_foreign(*id))
                 .collect(),
             flapping_learners: self.diagnostics.rejoins.flapping(now.mono),
             round_trips_us: match &self.role {
@@ -100,13 +100,13 @@ impl Member {
                 _ => Vec::new(),
             },
             undialable_voters: self.dial_checks.closed_ports().map(|(voter, at)| (voter, at.to_string())).collect(),
-            me: self.settings.me,
-            view: self.settings.view.to_text(),
+            me: self.ensemble.settings.me,
+            view: self.ensemble.settings.view.to_text(),
             peer_state,
             is_leaving: self.clients.is_shutting_down(),
             epoch: epoch.0,
-            quorum_size: self.settings.view.voters().count() as u64,
-            election_ms: self.voting.last_election_ms(),
+            quorum_size: self.ensemble.settings.view.voters().count() as u64,
+            election_ms: self.ensemble.voting.last_election_ms(),
             elections: self.diagnostics.elections(),
             leader,
             observers,
@@ -115,7 +115,7 @@ impl Member {
             } else {
                 Vec::new()
             },
-            observes: self.settings.observer,
+            observes: self.ensemble.settings.observer,
             sessions: if lists_sessions { core.sessions.table.iter().collect() } else { Vec::new() },
             pending_proposals,
             leading,
@@ -123,7 +123,7 @@ impl Member {
             trouble: match self.stalls.is_stalled() {
                 _ if core.storage.snapshots.space.is_full() => Some(DISK_FULL),
                 true => Some("the server's disk does not answer"),
-                false => (is_serving && self.leases.is_quorum_overdue(now.mono))
+                false => (is_serving && self.clients.leases.is_quorum_overdue(now.mono))
                     .then_some("the server has lost touch with the quorum"),
             },
         }
@@ -131,18 +131,20 @@ impl Member {
 
     /// Resets the counters that a survey of this kind asks to.
     pub fn apply_survey(&mut self, kind: SurveyKind) {
-        if kind == (SurveyKind::Observers { reset: true }) && self.role.has_learners() {
-            self.role.learners().reset_traffic();
+        if kind == (SurveyKind::Observers { reset: true })
+            && let Some(learners) = self.role.learners()
+        {
+            learners.reset_traffic();
         }
     }
 
     /// The role's name in ZooKeeper's four-letter words.
     pub(super) fn state_name(&self) -> &'static str {
-        match (&self.role, self.voting.election().state()) {
+        match (&self.role, self.ensemble.voting.election().state()) {
             (Role::Leading(_), _) => "leader",
             (Role::Following(_), PeerState::Observing) => "observer",
             (Role::Following(_), _) => "follower",
-            _ if self.service() == Service::ReadOnly => "read-only",
+            _ if self.clients.service() == Service::ReadOnly => "read-only",
             _ => "leaderelection",
         }
     }

@@ -1,9 +1,11 @@
 //! The role of a member, with the protocol machine that belongs to it.
 
 use ringkeeper_wire::base::Zxid;
-use ringkeeper_zab::{Leader, Learner, Learners};
+use ringkeeper_zab::{Leader, Learners, ObserverMaster};
 
+use super::events::Context;
 use super::learner::following::Following;
+use crate::replica::EpochFile;
 
 pub enum Role {
     /// The last role is over. The server waits until everything that it has logged is on disk.
@@ -39,52 +41,101 @@ impl Role {
         matches!(self, Role::Following(following) if following.observers().is_some())
     }
 
-    /// Whether learners may connect to this server.
-    pub fn has_learners(&self) -> bool {
-        self.leads() || self.is_observer_master()
+    #[inline]
+    pub fn suspects_leader(&self) -> bool {
+        matches!(self, Role::Following(following) if following.suspicion.since().is_some())
     }
 
-    /// # Panics
-    /// If this server does not lead. Nothing that concerns a leader outlives its role.
-    pub fn leader(&mut self) -> &mut Leader {
+    /// The leader's machine, if this server orders requests.
+    #[inline]
+    pub fn established_leader(&mut self) -> Option<&mut Leader> {
         match self {
-            Role::Leading(leader) => leader,
-            _ => panic!("this server does not lead"),
+            Role::Leading(leader) if leader.is_established() => Some(leader),
+            _ => None,
         }
     }
 
-    /// # Panics
-    /// If this server does not follow; see [`Role::leader`].
-    pub fn following(&mut self) -> &mut Following {
+    #[inline]
+    pub fn following(&mut self) -> Option<&mut Following> {
         match self {
-            Role::Following(following) => following,
-            _ => panic!("this server does not follow"),
+            Role::Following(following) => Some(following),
+            _ => None,
         }
     }
 
-    /// # Panics
-    /// As [`Role::following`].
-    pub fn learner(&mut self) -> &mut Learner {
-        &mut self.following().learner
+    /// `None` if no learner may connect to this server.
+    #[inline]
+    pub fn master(&mut self) -> Option<Master<'_>> {
+        match self {
+            Role::Leading(leader) => Some(Master::Leader(leader)),
+            Role::Following(following) => following.master().map(Master::OfObservers),
+            Role::Resting | Role::Looking => None,
+        }
     }
 
-    /// The learners of this server.
-    ///
-    /// # Panics
-    /// If this server can have none: links of learners end together with its role.
+    /// The links of that master.
+    pub fn learners(&mut self) -> Option<&mut Learners> {
+        match self.master()? {
+            Master::Leader(leader) => Some(leader.learners_mut()),
+            Master::OfObservers(master) => Some(master.learners_mut()),
+        }
+    }
+
+    /// An epoch is on disk: a promise may be given, or the epoch's lineage acknowledged.
+    pub fn on_epoch_written(&mut self, file: EpochFile, cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        match (self, file) {
+            (Role::Leading(leader), EpochFile::Accepted) => cx.steps.leader(|out| leader.on_promised(now, out)),
+            (Role::Leading(leader), EpochFile::Current) => cx.steps.leader(|out| leader.on_adopted(now, out)),
+            (Role::Following(following), EpochFile::Accepted) => {
+                cx.steps.learner(|out| following.learner.on_promised(now, out));
+            }
+            (Role::Following(following), EpochFile::Current) => {
+                cx.steps.learner(|out| following.learner.on_adopted(now, out));
+            }
+            (Role::Resting | Role::Looking, _) => {} // The role that it was for is over.
+        }
+    }
+}
+
+/// A machine that has learners (ZK: LearnerMaster).
+pub enum Master<'a> {
+    Leader(&'a mut Leader),
+    OfObservers(&'a mut ObserverMaster),
+}
+
+impl Master<'_> {
     pub fn learners(&mut self) -> &mut Learners {
         match self {
-            Role::Leading(leader) => leader.learners_mut(),
-            Role::Following(following) => following.master().learners_mut(),
-            Role::Resting | Role::Looking => panic!("nobody learns from a server without a leader"),
+            Master::Leader(leader) => leader.learners_mut(),
+            Master::OfObservers(master) => master.learners_mut(),
         }
     }
 
-    /// The last committed zxid that learners of this server may be told of.
-    pub fn last_committed(&mut self) -> Zxid {
+    /// The last committed zxid that the learners may be told of.
+    pub fn last_committed(&self) -> Zxid {
         match self {
-            Role::Leading(leader) => leader.last_committed(),
-            role => role.following().master().last_committed(),
+            Master::Leader(leader) => leader.last_committed(),
+            Master::OfObservers(master) => master.last_committed(),
         }
+    }
+}
+
+/// Why a role must end. A handler cannot end the role that it has borrowed, so it returns this.
+pub struct Departure {
+    /// For the log.
+    pub why: String,
+    pub may_hold_clients: bool,
+}
+
+impl Departure {
+    /// The cause is not in this server, so its clients may wait for the next leader.
+    pub fn holding_clients(why: impl Into<String>) -> Departure {
+        Departure { why: why.into(), may_hold_clients: true }
+    }
+
+    /// This server's disk or data is at fault, or in doubt. Its clients should try another member.
+    pub fn dropping_clients(why: impl Into<String>) -> Departure {
+        Departure { why: why.into(), may_hold_clients: false }
     }
 }

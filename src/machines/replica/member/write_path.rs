@@ -16,100 +16,106 @@
 //!
 //! Source: ZK: FollowerRequestProcessor, LearnerHandler, Leader.propose, FollowerZooKeeperServer.
 
-use std::fmt;
-
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, Submit};
+use ringkeeper_state::mail::{AnswerKind, Changes, Entry, Service, Submit};
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::{Forwarded, ids_bytes};
-use ringkeeper_wire::codec::request;
 use ringkeeper_wire::codec::txn::Txn;
-use ringkeeper_wire::codec::{Reader, txn};
+use ringkeeper_wire::codec::{Reader, request, txn};
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::Ability;
 
 use super::Member;
-use super::clients::hold::Held;
+use super::clients::Clients;
 use super::clients::requests::{Request, Requester, State, sync_answer};
 use super::clients::sessions::disconnect;
+use super::ensemble::Tuning;
 use super::epoch_change::homes::reclaim_session;
 use super::events::Context;
+use super::handlers::{FollowHandler, LeadHandler};
 use super::leader::answer_when_confirmed;
-use super::learner::following::Following;
+use super::leader::learner_sync::LearnerSync;
 use super::learner::sync::DigestCheck;
-use super::peers::leader_ability;
-use super::role::Role;
+use super::role::{Departure, Master, Role};
+use super::writers;
 use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID};
 
 impl Member {
     /// (1) A request of a client of this server.
     pub(super) fn on_submit(&mut self, submit: Submit, cx: &mut Context<'_>) {
-        if cx.core.storage.failed || self.service() == Service::Nobody {
+        if cx.core.storage.failed || self.clients.service() == Service::Nobody {
             return; // The connection is being closed; an unanswered request is an honest "maybe".
         }
         let session = submit.session;
         if session == SessionId::NONE {
-            return self.barriers.on_asked(&submit, &mut self.role, &mut self.requests, cx);
+            return self.clients.barriers.on_asked(&submit, &mut self.role, &mut self.clients.requests, cx);
         }
         cx.core.telemetry.on_request();
         self.resume_reconfig_of(session, cx);
         let client = self.clients.connection_of(session, cx.core);
-        if self.requests.is_superseded(session, Requester::Client(submit.origin)) || client != Some(submit.origin) {
+        if self.clients.requests.is_superseded(session, Requester::Client(submit.origin))
+            || client != Some(submit.origin)
+        {
             // The session has expired, is closed, or has moved to another connection (parity SE-21).
             return disconnect(submit.origin, &self.role, cx);
         }
         if submit.op == OpCode::CloseSession && self.clients.local().is_local(session) {
-            return self.clients.close_local(&submit, &mut self.role, &mut self.requests, cx);
+            return self.clients.close_local(&submit, &mut self.role, cx);
         }
-        if self.service() == Service::ReadOnly {
+        if self.clients.service() == Service::ReadOnly {
             // A shard that knows of the read-only mode submits nothing else. One that does not know yet is about to
             // disconnect this client.
             return disconnect(submit.origin, &self.role, cx);
         }
-        let refusal = self.clients.upgrade_for(&submit, &mut self.role, &mut self.requests, &self.settings, cx);
-        if !self.orders() {
-            return self.forward(submit, refusal, cx);
-        }
-        let place = cx.core.waiting.next_place();
-        let is_sync = self.order(&submit, cx);
-        if cx.core.waiting.next_place() > place {
-            let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
-            self.requests.push(request, State::Ordered(cx.core.zxids.proposed, place));
+        let refusal = self.clients.upgrade_for(&submit, &mut self.role, &self.ensemble.settings, cx);
+        if let Some(mut handler) = self.lead_handler() {
+            handler.order_own(submit, cx);
+        } else if let Some(mut handler) = self.follow_handler() {
+            handler.forward(submit, refusal, cx);
+        } else {
+            disconnect(submit.origin, &self.role, cx);
         }
     }
+}
 
+impl FollowHandler<'_> {
     /// (2) Sends a request to the leader. `refusal`: what the client is told if the leader refuses it.
     fn forward(&mut self, mut submit: Submit, refusal: Option<ErrorCode>, cx: &mut Context<'_>) {
         let Submit { origin, session, op, ref body, ref ids, .. } = submit;
-        if ids_bytes(ids) > self.settings.field_bytes_max {
+        if ids_bytes(ids) > self.ensemble.settings.field_bytes_max {
             // The leader would close its link to this server for such a long list. Leaving identities out could change
             // what the request may do.
             tracing::debug!(%session, "a client's identities are too long for the leader: its connection is closed");
-            return disconnect(origin, &self.role, cx);
+            return cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
         }
-        if self.exceeds_apache_limit(body) && self.role.learner().leader_ability() == Ability::PlainZab {
+        if self.ensemble.tuning.exceeds_apache_limit(body)
+            && self.following.learner.leader_ability() == Ability::PlainZab
+        {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::warn!(
                     code = "RK4006", %session, bytes = body.len(), left_out,
                     "closing a client's connection: its request is too long for the Apache leader, which ignores jute.maxbuffer in zoo.cfg"
                 );
             }
-            return disconnect(origin, &self.role, cx);
+            return cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
         }
         if op == OpCode::CloseSession {
             submit.body = Bytes::new();
         }
         let request = if op == OpCode::Sync { Request::Sync(submit) } else { Request::Write(submit, refusal) };
-        self.requests.send(request, self.role.learner(), cx);
+        self.send(request, cx);
     }
+}
 
+impl LeadHandler<'_> {
     /// (3) A request of a learner's client, in the order in which the learner has sent it.
-    pub(super) fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
-        self.resume_reconfig_of(request.session, cx);
-        let (core, now) = (&mut *cx.core, cx.now);
+    pub fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
+        let core = &mut *cx.core;
+        let now = cx.now;
         let Forwarded { session, cxid, op, body } = request;
         let Some(op) = OpCode::from_i32(op) else {
             tracing::warn!(code = "RK3106", %session, op, "a learner forwarded an unknown operation: refused");
@@ -132,9 +138,8 @@ impl Member {
         // Apache waits for the learner's next ping to know that the session lives, and may be too late.
         core.sessions.table.vouch(session, core.sessions.clock.now(), None);
         if op == OpCode::Sync {
-            self.send_proposals(cx); // The answer must come behind the proposals before it.
-            let leader = self.role.leader();
-            return cx.steps.leader(|out| leader.sync(link, out));
+            Master::Leader(self.leader).send_proposals(cx); // The answer must come behind the proposals before it.
+            return cx.steps.leader(|out| self.leader.sync(link, out));
         }
         if op == OpCode::CreateSession {
             let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
@@ -151,7 +156,7 @@ impl Member {
             // connection of this server has the session by now, it did not ask for the end.
             core.end_session_for(session, cxid, &ids, now);
             if cxid == Xid::default() && is_elsewhere {
-                self.role.leader().note_expiry_of(session, core.zxids.proposed);
+                self.leader.note_expiry_of(session, core.zxids.proposed);
             }
             return;
         }
@@ -164,20 +169,32 @@ impl Member {
         if !lives {
             return core.refuse(&submit, ErrorCode::SessionExpired, now);
         }
+        // Rule O1.
         match owner {
             None => core.sessions.table.set_owner(session, Some(Owner::Learner(link))),
             Some(owner) if owner == Owner::Learner(link) => {}
-            Some(_) if reclaim_session(session, link, self.role.learners(), core) => {}
+            Some(_) if reclaim_session(session, link, self.leader.learners(), core) => {}
             Some(_) => return core.refuse(&submit, ErrorCode::SessionMoved, now),
         }
         self.order(&submit, cx);
     }
 
+    /// (4) A request of this leader's own client. It is remembered, in case the leader is deposed before the answer.
+    #[inline]
+    fn order_own(&mut self, submit: Submit, cx: &mut Context<'_>) {
+        let place = cx.core.waiting.next_place();
+        let is_sync = self.order(&submit, cx);
+        if cx.core.waiting.next_place() > place {
+            let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
+            self.clients.requests.push(request, State::Ordered(cx.core.zxids.proposed, place));
+        }
+    }
+
     /// (4) Validates a request and proposes its transaction. The client may be connected to any member. Returns
     /// whether it is a sync, which has no transaction.
     fn order(&mut self, submit: &Submit, cx: &mut Context<'_>) -> bool {
-        if self.exceeds_apache_limit(&submit.body) {
-            self.review_peers(cx.core);
+        if self.ensemble.tuning.exceeds_apache_limit(&submit.body) {
+            self.ensemble.review_peers(self.leader, cx.core);
         }
         let request = || request::Request::decode(submit.op, Reader::new(&submit.body));
         if submit.op == OpCode::Reconfig
@@ -187,182 +204,157 @@ impl Member {
             return false;
         }
         if submit.op != OpCode::Sync || request().is_err() {
-            let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.settings, cx.core);
+            let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.ensemble.settings, cx.core);
             cx.core.order(submit, ephemerals, cx.now);
             return false;
         }
-        answer_when_confirmed(self.role.leader(), submit.origin, sync_answer(submit).kind, cx);
+        answer_when_confirmed(self.leader, submit.origin, sync_answer(submit).kind, cx);
         true
     }
+}
 
-    /// (5) Sends the followers everything that was ordered in this turn.
-    pub(super) fn send_proposals(&mut self, cx: &mut Context<'_>) {
-        self.send_writer_notes(cx);
+impl Master<'_> {
+    /// (5) Sends the followers everything that was ordered in this turn. An observer master has only notes to send.
+    pub fn send_proposals(&mut self, cx: &mut Context<'_>) {
+        writers::send_notes(self.learners(), cx);
+        let Master::Leader(leader) = self else { return };
         let Core { proposals, telemetry, .. } = &mut *cx.core;
         if proposals.unsent.is_empty() {
             return;
         }
         telemetry.metrics.count_by(Counter::ProposalCount, proposals.unsent.len() as u64);
-        let leader = self.role.leader();
-        proposals.unsent.iter().for_each(|(_, record)| telemetry.proposal_sizes.add(record.len()));
+        for (_, record) in &proposals.unsent {
+            telemetry.proposal_sizes.add(record.len());
+        }
         cx.steps.leader(|out| leader.propose(proposals.unsent.drain(..), out));
     }
+}
 
+impl FollowHandler<'_> {
     /// (6) A transaction of the leader is applied to the tree, which runs ahead of the shards' trees, and is logged.
-    pub(super) fn on_proposal(&mut self, zxid: Zxid, record: Bytes, cx: &mut Context<'_>) {
-        let mut amended = None;
-        let upgraded = match self.apply_proposal(zxid, &record, &mut amended, cx) {
-            Ok(upgraded) => upgraded,
-            Err(fault) => return self.leave_role(&format!("transaction {zxid}: {fault}"), cx),
-        };
-        let record = amended.map_or(record, Bytes::from);
-        cx.core.zxids.proposed = zxid;
-        cx.core.tree.checkpoint(zxid);
-        if self.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Apart) {
-            cx.core.log_record(zxid, &record, cx.now);
-        }
-        self.learner_sync.on_logged(zxid, record);
-        while let Some(handshake) = upgraded.and_then(|session| self.requests.take_handshake(session, State::Held)) {
-            Held::of(Request::Handshake(handshake)).into_iter().for_each(|held| self.submit_held(held, cx));
-        }
-    }
-
-    /// Returns a local session of this server, if the transaction makes it a global one. `amended` gets the record
-    /// that is to be logged, if that is another one.
-    fn apply_proposal(
+    /// Returns a local session of this server, if the transaction makes it a global one.
+    pub fn on_proposal(
         &mut self,
         zxid: Zxid,
-        record: &[u8],
-        amended: &mut Option<Vec<u8>>,
+        record: Bytes,
         cx: &mut Context<'_>,
-    ) -> Result<Option<SessionId>, BadProposal> {
-        let core = &mut cx.core;
+    ) -> Result<Option<SessionId>, Departure> {
         let txn::Entry { header, txn, digest } =
-            txn::decode(record).map_err(|malformed| BadProposal::Malformed(malformed.0))?;
+            txn::decode(&record).map_err(|malformed| bad_proposal(zxid, malformed.0))?;
         if header.zxid != zxid {
-            return Err(BadProposal::OtherZxid(header.zxid));
+            return Err(bad_proposal(zxid, &format!("it carries zxid {}", header.zxid)));
         }
         let mut changes = Changes::new();
-        let mut answer = self.apply_and_answer(&header, &txn, &mut changes, core);
-        let Following { learner, sync, .. } = self.role.following();
-        let is_advice = || leader_ability(learner, &self.peers, &self.voting) == Ability::PlainZab;
-        match sync.check_digest(zxid, digest, is_advice, core, cx.now.mono) {
+        let mut answer = self.apply_and_answer(&header, &txn, &mut changes, cx.core);
+
+        let is_apache = || self.ensemble.leader_ability(&self.following.learner) == Ability::PlainZab;
+        let mut without_digest = None;
+        match self.following.sync.check_digest(zxid, digest, is_apache, cx.core, cx.now.mono) {
             DigestCheck::Agrees => {}
-            DigestCheck::Tolerated => txn::encode(amended.insert(Vec::new()), &header, &txn, None),
+            DigestCheck::Tolerated => txn::encode(without_digest.insert(Vec::new()), &header, &txn, None),
             DigestCheck::Disputed => {
-                self.voting.dispute(zxid);
-                return Err(BadProposal::DigestMismatch);
+                self.ensemble.voting.dispute(zxid);
+                return Err(bad_proposal(zxid, "the tree's digest is not the one the leader has"));
             }
         }
-        core.telemetry.note_digest(zxid, core.tree.digest());
+        cx.core.telemetry.note_digest(zxid, cx.core.tree.digest());
+
         let mut upgraded = None;
         match txn {
             Txn::CreateSession { timeout_ms } => {
-                // The id may also be one that this server gave before its disk was lost.
-                match self.is_in_epoch() {
-                    true => core.sessions.ids.note_new(header.session),
-                    false => core.sessions.ids.note(header.session),
-                }
-                core.note_session_before(zxid, header.session);
-                core.sessions.table.open(header.session, timeout_ms, core.sessions.clock.at(cx.now.mono));
-                if let Some(Answer { to, .. }) = &answer {
-                    core.sessions.table.set_owner(header.session, Some(Owner::Conn(*to)));
-                }
-                if let Some(link) = self.role.following().take_opening(header.session) {
-                    core.sessions.table.set_owner(header.session, Some(Owner::Learner(link)));
-                }
-                upgraded = self.clients.finish_upgrade(header.session, core).then_some(header.session);
+                self.on_session_opened(&header, timeout_ms, answer.as_ref(), cx);
+                upgraded = self.clients.finish_upgrade(header.session, cx.core).then_some(header.session);
             }
-            Txn::CloseSession { .. } => {
-                core.note_session_before(zxid, header.session);
-                let owner = core.sessions.table.close(header.session).and_then(Owner::conn);
-                self.requests.forget_writes(header.session);
-                self.moves.forget(header.session);
-                core.sessions.ended.iter_mut().for_each(|ended| ended.note(header.session));
-                // A client that has closed its session is answered. One whose session has expired is disconnected.
-                answer = answer.or(owner.map(|to| Answer { to, kind: AnswerKind::Hangup }));
-            }
-            Txn::Reconfig { .. } => self.on_view_logged(cx),
+            // A client that has closed its session is answered. One whose session has expired is disconnected.
+            Txn::CloseSession { .. } => answer = answer.or(self.on_session_closed(&header, cx.core)),
+            Txn::Reconfig { .. } => self.ensemble.on_view_logged(Some(self.following), cx),
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
-                self.requests.for_handshakes(header.session, |it| {
-                    (it.move_count, it.last_move) = (it.move_count.saturating_add(1), zxid)
-                });
-                let are_moves_logged = self.role.learner().leader_ability() >= Ability::LogsMoves;
-                // The transactions that follow are those of the new connection, which may use the same xids. Apache's
-                // observer master confirms a move before it passes the move on: there the connection may be the new one.
-                let left = self.moves.on_moved(header.session, core).filter(|_| are_moves_logged);
-                answer = left.map(|to| Answer { to, kind: AnswerKind::Hangup }).or(answer);
+                answer = self.on_session_moved(&header, cx.core).or(answer);
             }
-            Txn::Error { .. } if header.cxid.0 == 0 => _ = self.role.following().take_opening(header.session),
+            // The leader has refused to open the session.
+            Txn::Error { .. } if header.cxid.0 == 0 => _ = self.following.take_opening(header.session),
             _ => {}
         }
         cx.core.waiting.push(Entry { zxid, changes, answer });
+
+        drop(txn);
+        let record = without_digest.map_or(record, Bytes::from);
+        cx.core.zxids.proposed = zxid;
+        cx.core.tree.checkpoint(zxid);
+        if self.ensemble.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Apart) {
+            cx.core.log_record(zxid, &record, cx.now);
+        }
+        self.learner_sync.on_logged(zxid, record);
         Ok(upgraded)
     }
+}
 
-    /// (7) Everything durable may be acknowledged, unless memory holds another lineage than the disk.
-    pub(super) fn on_durable(&mut self, cx: &mut Context<'_>) {
-        if let Some(durable) = cx.core.storage.durable() {
-            match &mut self.role {
-                Role::Leading(leader) => cx.steps.leader(|out| {
-                    leader.on_own_durable(&durable, out);
-                    self.early_commit_from_us.into_iter().for_each(|least_us| leader.tell_durable(least_us, out));
-                }),
-                Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
-                Role::Resting | Role::Looking => {} // The next vote will tell it.
-            }
+/// (7) Everything durable may be acknowledged, unless memory holds another lineage than the disk.
+pub fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
+    if let Some(durable) = cx.core.storage.durable() {
+        match role {
+            Role::Leading(leader) => cx.steps.leader(|out| {
+                leader.on_own_durable(&durable, out);
+                if let Some(least_us) = tuning.early_commit_from_us {
+                    leader.tell_durable(least_us, out);
+                }
+            }),
+            Role::Following(following) => cx.steps.learner(|out| following.learner.on_durable(&durable, out)),
+            Role::Resting | Role::Looking => {} // The next vote will tell it.
         }
-        if let Role::Following(following) = &mut self.role {
-            following.sync.ack_when_durable(&mut following.learner, cx);
-        }
     }
-
-    /// (8) The leader has read packets of a learner, which may have been ACKs.
-    pub(super) fn count_acks(&mut self, cx: &mut Context<'_>) {
-        self.leases.renew_as_leader(&self.role, self.service(), cx);
-        cx.steps.leader(|out| self.role.leader().commit(out));
+    if let Role::Following(following) = role {
+        following.sync.ack_when_durable(&mut following.learner, cx);
     }
+}
 
-    /// A quorum has everything up to `zxid` on disk: it is committed.
-    pub(super) fn on_quorum(&mut self, zxid: Zxid, record: Bytes, core: &mut Core) {
-        core.telemetry.metrics.count(Counter::CommitCount);
-        core.zxids.committed = zxid;
-        self.learner_sync.push_committed(zxid, record);
-    }
+/// (8) The leader has read packets of a learner, which may have been ACKs.
+pub fn count_acks(leader: &mut Leader, clients: &mut Clients, cx: &mut Context<'_>) {
+    clients.renew_lease_as_leader(leader, cx);
+    cx.steps.leader(|out| leader.commit(out));
+}
 
-    /// (9) At the end of a turn, a follower commits what its leader's disk and its own have.
+/// (8) A quorum has everything up to `zxid` on disk: it is committed.
+pub fn on_quorum(zxid: Zxid, record: Bytes, learner_sync: &mut LearnerSync, core: &mut Core) {
+    core.telemetry.metrics.count(Counter::CommitCount);
+    core.zxids.committed = zxid;
+    learner_sync.push_committed(zxid, record);
+}
+
+impl FollowHandler<'_> {
+    /// (9) At the end of a turn, a follower commits what its leader's disk and its own have (rule C2).
     #[inline]
-    pub(super) fn commit_early(&mut self, cx: &mut Context<'_>) {
-        while let Role::Following(following) = &self.role
-            && let Some(zxid) =
-                self.learner_sync.first_uncommitted().filter(|it| *it <= following.learner.quorum_point())
-            && following.awaits_commit(zxid)
-            && self.early_commit_from_us.is_some()
+    pub fn commit_early(&mut self, cx: &mut Context<'_>) -> Result<(), Departure> {
+        while let Some(zxid) =
+            self.learner_sync.first_uncommitted().filter(|it| *it <= self.following.learner.quorum_point())
+            && self.following.awaits_commit(zxid)
+            && self.ensemble.tuning.early_commit_from_us.is_some()
             && mark("a follower commits early")
         {
-            self.on_commit(zxid, cx);
+            self.on_commit(zxid, cx)?;
         }
+        Ok(())
     }
 
     /// (9) `zxid` is committed.
-    pub(super) fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
-        let following = self.role.following();
-        let designated = following.take_designated();
-        if !following.advance_committed(zxid) {
-            return; // It was committed early, or when this server was synchronized.
+    pub fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let designated = self.following.take_designated();
+        if !self.following.advance_committed(zxid) {
+            return Ok(()); // It was committed early, or when this server was synchronized.
         }
-        if !following.is_live() {
-            return; // UPTODATE commits it.
+        if !self.following.is_live() {
+            return Ok(()); // UPTODATE commits it.
         }
         let Some(record) = self.learner_sync.take_uncommitted(zxid) else {
-            return self.leave_role("the leader commits out of order", cx);
+            return Err(Departure::dropping_clients("the leader commits out of order"));
         };
         cx.core.zxids.committed = zxid;
-        following.inform_observers(zxid, &record, designated, cx);
+        self.following.inform_observers(zxid, &record, designated, cx);
         self.learner_sync.push_committed(zxid, record);
-        if self.settings.reconfig.is_some() {
-            self.activate_through(zxid, designated, cx);
+        if self.ensemble.settings.reconfig.is_some() {
+            self.ensemble.activate_through(zxid, designated, Some(self.following), cx);
         }
+        Ok(())
     }
 }
 
@@ -371,19 +363,7 @@ fn remote_submit(session: SessionId, xid: Xid, op: OpCode, body: Bytes, ids: Aut
     Submit { origin: Origin::ELSEWHERE, session, xid, op, body, ids }
 }
 
-/// Why a learner cannot take a transaction of its leader.
-enum BadProposal {
-    Malformed(&'static str),
-    OtherZxid(Zxid),
-    DigestMismatch,
-}
-
-impl fmt::Display for BadProposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            BadProposal::Malformed(what) => f.write_str(what),
-            BadProposal::OtherZxid(zxid) => write!(f, "it carries zxid {zxid}"),
-            BadProposal::DigestMismatch => f.write_str("the tree's digest is not the one the leader has"),
-        }
-    }
+#[cold]
+fn bad_proposal(zxid: Zxid, fault: &str) -> Departure {
+    Departure::dropping_clients(format!("transaction {zxid}: {fault}"))
 }

@@ -59,7 +59,7 @@ fn a_member_that_cannot_truncate_asks_the_same_leader_for_a_snapshot() {
 #[test]
 fn a_member_that_cannot_truncate_keeps_its_vote_and_tells_its_lineage_in_the_next_epoch() {
     let mut rig = unable_to_truncate();
-    assert!(rig.replica.member().may_vote);
+    assert!(rig.replica.member().data.may_vote);
     assert_eq!(rig.handshake(4).1, ack_epoch(2 * ONE + 3, 2));
 }
 

@@ -82,10 +82,10 @@ fn silence_ends_a_local_session_and_closes_its_connection() {
         assert_eq!(members.texts(at, client.0), [] as [&str; 0]);
         members.alive[at].clear();
         members.run(200);
-        assert!(members.replicas[at].member().clients().local().is_local(client.1), "not before its time");
+        assert!(members.replicas[at].member().clients.local().is_local(client.1), "not before its time");
         members.run(400);
         assert_eq!(members.texts(at, client.0), ["hangup"]);
-        assert!(members.replicas[at].member().clients().local().is_empty());
+        assert!(members.replicas[at].member().clients.local().is_empty());
         let again = members.connect(at, 2, client.1, 300);
         members.run_until_idle();
         assert_eq!(members.texts(at, again), ["refused"]);
@@ -144,7 +144,7 @@ fn an_ephemeral_makes_its_session_global_right_before_it() {
             members.run(100); // The follower learns of the last commit with what comes next.
             assert_eq!(global(&members), [session]);
             assert_eq!(ephemerals(&members, at, session).len(), 2);
-            assert!(members.replicas[at].member().clients().local().is_empty(), "at one place only");
+            assert!(members.replicas[at].member().clients.local().is_empty(), "at one place only");
         }
     }
 }
@@ -232,7 +232,7 @@ fn where_upgrading_is_off_an_ephemeral_is_refused_in_its_place_in_line() {
         ];
         assert_eq!(members.texts(at, client.0), expected);
         assert_eq!(global(&members), []);
-        assert!(members.replicas[at].member().clients().local().is_local(client.1), "it lives on as it was");
+        assert!(members.replicas[at].member().clients.local().is_local(client.1), "it lives on as it was");
     }
 }
 
@@ -254,13 +254,16 @@ fn a_leader_lets_no_learner_write_under_a_session_of_its_own_making() {
     let leader = &mut members.replicas[LEADER];
     let (member, core, theirs) = (leader.member(), &leader.core, SessionId(1 << 56 | 9));
     assert!(
-        !member.clients().may_be_local_elsewhere(mine.1, core) && member.clients().may_be_local_elsewhere(theirs, core)
+        !member.clients.may_be_local_elsewhere(mine.1, core) && member.clients.may_be_local_elsewhere(theirs, core)
     );
     assert_eq!(
-        member.clients().may_own_ephemerals(mine.1, member.settings(), core),
+        member.clients.may_own_ephemerals(mine.1, &member.ensemble.settings, core),
         Err(ErrorCode::EphemeralOnLocalSession)
     );
-    assert_eq!(member.clients().may_own_ephemerals(theirs, member.settings(), core), Err(ErrorCode::SessionExpired));
+    assert_eq!(
+        member.clients.may_own_ephemerals(theirs, &member.ensemble.settings, core),
+        Err(ErrorCode::SessionExpired)
+    );
 }
 
 /// The close comes while the upgrade is on its way: there is a global trace of the session, so its end is global,
@@ -279,7 +282,7 @@ fn a_session_closed_in_the_middle_of_its_upgrade_leaves_nothing_behind() {
         assert_eq!(members.texts(at, client.0), ["1 ok", "2 ok"]);
         assert_eq!(members.logged(), [CREATE_SESSION, CREATE, -11].map(|kind| (kind, client.1)));
         assert_eq!((global(&members), ephemerals(&members, LEADER, client.1).len()), (Vec::new(), 0));
-        assert!(members.replicas[at].member().clients().local().is_empty());
+        assert!(members.replicas[at].member().clients.local().is_empty());
     }
 }
 
@@ -293,7 +296,7 @@ fn a_local_close_is_answered_behind_what_the_leader_has_not_answered_yet() {
     members.submit(FOLLOWER, client, 2, OpCode::Sync, encoded(|w| w.string("/a")));
     members.submit(FOLLOWER, client, 3, OpCode::CloseSession, Bytes::new());
     members.run_until_idle();
-    assert!(!members.replicas[FOLLOWER].member().clients().local().is_local(client.1), "it is over at once");
+    assert!(!members.replicas[FOLLOWER].member().clients.local().is_local(client.1), "it is over at once");
     assert_eq!(members.texts(FOLLOWER, client.0), [] as [&str; 0]);
     members.release(LEADER);
     let told = members.texts(FOLLOWER, client.0);
@@ -355,9 +358,9 @@ fn local_sessions_end_with_the_role_and_upgraded_ones_do_not() {
     members.submit(FOLLOWER, upgraded, 1, OpCode::Create, create("/e", 1));
     members.run(100);
     members.part();
-    assert!(!members.replicas[FOLLOWER].member().clients().local().is_empty(), "while an election may come");
+    assert!(!members.replicas[FOLLOWER].member().clients.local().is_empty(), "while an election may come");
     members.run(ringkeeper_wire::base::limits::ELECTION_HOLD_MS + 100);
-    assert!(members.replicas[FOLLOWER].member().clients().local().is_empty());
+    assert!(members.replicas[FOLLOWER].member().clients.local().is_empty());
     members.join();
     members.run(5000);
     assert_eq!(members.services(), [ringkeeper_state::mail::Service::Everybody; 2]);
@@ -399,7 +402,7 @@ fn a_create_session_in_the_log_ends_the_local_life_of_its_session() {
     let (zxid, changes) = leader.core.propose(client.1, Default::default(), &Admitted::create_session(1000), now);
     leader.core.waiting.push(Entry { zxid, changes, answer: None });
     members.run(100);
-    assert!(members.replicas[FOLLOWER].member().clients().local().is_empty());
+    assert!(members.replicas[FOLLOWER].member().clients.local().is_empty());
     members.submit(FOLLOWER, client, 1, OpCode::Create, create("/e", 1));
     members.run_until_idle();
     assert_eq!(members.texts(FOLLOWER, client.0), ["1 ok"]);

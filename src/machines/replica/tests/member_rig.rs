@@ -244,7 +244,7 @@ impl Rig {
     /// A transaction of the leader, proposed and committed at once, or an observer's INFORM.
     pub fn commit(&mut self, link: LinkId, zxid: i64) {
         let zxid = Zxid(zxid);
-        if self.replica.member().settings().observer {
+        if self.replica.member().ensemble.settings.observer {
             return self.receive(link, &Packet::with(PacketKind::Inform, zxid, record(zxid)));
         }
         self.receive(link, &Packet::with(PacketKind::Proposal, zxid, record(zxid)));
@@ -252,7 +252,7 @@ impl Rig {
     }
 
     pub fn current_epoch(&self) -> i64 {
-        self.replica.member().current_epoch().0
+        self.replica.member().data.epochs.current().0
     }
 }
 

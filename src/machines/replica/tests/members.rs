@@ -282,7 +282,7 @@ impl Members {
     /// The leader's proposals, as type code and session.
     pub fn logged(&self) -> Vec<(i32, SessionId)> {
         let ensemble = self.replicas[LEADER].member();
-        let all = ensemble.committed_log().above(Zxid::ZERO);
+        let all = ensemble.learner_sync.committed_log().above(Zxid::ZERO);
         all.map(|(_, record)| txn::decode(record).unwrap()).map(|it| (it.txn.type_code(), it.header.session)).collect()
     }
 

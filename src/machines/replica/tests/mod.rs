@@ -243,11 +243,11 @@ impl Replica {
     }
 
     fn orders(&self) -> bool {
-        self.member().orders()
+        self.member().role.orders()
     }
 
     fn service(&self) -> Service {
-        self.member().service()
+        self.member().clients.service()
     }
 
     /// The election is over.

@@ -62,7 +62,7 @@ fn without_the_setting_nobody_is_served_without_a_leader() {
 #[test]
 fn a_member_whose_data_may_not_vote_is_not_shown_to_anybody_either() {
     let mut members = Members::serving(read_only);
-    members.replicas[FOLLOWER].member.as_mut().unwrap().may_vote = false;
+    members.replicas[FOLLOWER].member.as_mut().unwrap().data.may_vote = false;
     members.part();
     members.run(10_000);
     assert_eq!(members.services(), [Service::Nobody, Service::ReadOnly]);

@@ -19,7 +19,7 @@ fn is_large() -> bool {
 }
 
 /// No `always` property has a counterexample, and each `sometimes` property has an example.
-fn must_hold<M>(model: M)
+pub fn must_hold<M>(model: M)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Debug + Send + Sync + 'static,
@@ -29,7 +29,7 @@ where
     checker.assert_properties();
 }
 
-fn must_break<M>(model: M, promise: &'static str)
+pub fn must_break<M>(model: M, promise: &'static str)
 where
     M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>,
     M: Debug + Send + Sync + 'static,

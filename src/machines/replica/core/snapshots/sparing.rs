@@ -66,7 +66,7 @@ impl Replica {
     /// `None` while the disk has no lineage that counts: it is damaged, or being replaced.
     pub fn standing(&self) -> Option<Standing> {
         let (journal, snapshots) = (&self.core.storage.journal, &self.core.storage.snapshots);
-        let is_sure = self.member.as_ref().is_none_or(|member| member.is_in_epoch());
+        let is_sure = self.member.as_ref().is_none_or(|member| member.role.is_in_epoch());
         (self.core.storage.lineage.is_same() && !self.core.storage.is_damaged()).then(|| Standing {
             durable: self.core.storage.reach(),
             committed: is_sure.then_some(self.core.zxids.committed),

@@ -10,11 +10,13 @@ use bytes::Bytes;
 use ringkeeper_state::mail::{AnswerKind, Body, Submit};
 use ringkeeper_wire::base::{AuthIds, ErrorCode, Origin, SessionId, ShardId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::Ability;
 
 use super::requests::{Request, Requests};
 use crate::replica::member::events::Context;
 use crate::replica::member::leader::answer_when_confirmed;
+use crate::replica::member::learner::following::Following;
 use crate::replica::member::role::Role;
 
 /// The path "/" as a record, and the version -1 behind it. Nobody may delete the root.
@@ -31,13 +33,26 @@ pub struct Barriers {
 impl Barriers {
     pub fn on_asked(&mut self, submit: &Submit, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
         self.newest.insert(submit.origin.shard, submit.xid);
-        self.ask(submit.origin, submit.xid, role, requests, cx);
+        match role {
+            Role::Leading(leader) if leader.is_established() => confirm(submit.origin, submit.xid, leader, cx),
+            Role::Following(following) if following.has_lease => {
+                self.forward(submit.origin, submit.xid, following, requests, cx)
+            }
+            _ => {} // One of the next two methods takes it up.
+        }
     }
 
-    /// It has shown who leads a new epoch. Barriers of the last one, and those that have come since, are asked for.
-    pub fn ask_again(&mut self, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
+    /// This server leads a new epoch. The barriers of the last one, and those that have come since, go on.
+    pub fn confirm_again(&self, leader: &mut Leader, cx: &mut Context<'_>) {
+        for (shard, xid) in &self.newest {
+            confirm(Origin::barrier(*shard), *xid, leader, cx);
+        }
+    }
+
+    /// The same on a learner, whose first lease has shown what kind of leader it has.
+    pub fn forward_again(&mut self, following: &mut Following, requests: &mut Requests, cx: &mut Context<'_>) {
         for (shard, xid) in self.newest.clone() {
-            self.ask(Origin::barrier(shard), xid, role, requests, cx);
+            self.forward(Origin::barrier(shard), xid, following, requests, cx);
         }
     }
 
@@ -46,22 +61,26 @@ impl Barriers {
         self.newest.clear();
     }
 
-    fn ask(&mut self, origin: Origin, xid: Xid, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
-        let reply = AnswerKind::Reply { xid, error: None, body: Body::None };
+    fn forward(
+        &mut self,
+        origin: Origin,
+        xid: Xid,
+        following: &mut Following,
+        requests: &mut Requests,
+        cx: &mut Context<'_>,
+    ) {
         let request =
             |session, op| Submit { origin, session, xid, op, body: Bytes::from(ROOT), ids: AuthIds::default() };
-        match role {
-            Role::Leading(leader) if leader.is_established() => answer_when_confirmed(leader, origin, reply, cx),
-            Role::Following(following) if following.has_lease => {
-                let barrier = if following.learner.leader_ability() >= Ability::LogsMoves {
-                    Request::Sync(request(SessionId::NONE, OpCode::Sync))
-                } else {
-                    let session = *self.nobody.get_or_insert_with(|| cx.core.sessions.new_id());
-                    Request::Write(request(session, OpCode::Delete), Some(ErrorCode::BadArguments))
-                };
-                requests.send(barrier, &mut following.learner, cx);
-            }
-            _ => {}
-        }
+        let barrier = if following.learner.leader_ability() >= Ability::LogsMoves {
+            Request::Sync(request(SessionId::NONE, OpCode::Sync))
+        } else {
+            let session = *self.nobody.get_or_insert_with(|| cx.core.sessions.new_id());
+            Request::Write(request(session, OpCode::Delete), Some(ErrorCode::BadArguments))
+        };
+        requests.send(barrier, &mut following.learner, cx);
     }
+}
+
+fn confirm(origin: Origin, xid: Xid, leader: &mut Leader, cx: &mut Context<'_>) {
+    answer_when_confirmed(leader, origin, AnswerKind::Reply { xid, error: None, body: Body::None }, cx);
 }

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::Leader;
-use ringkeeper_zab::sessions::{Ability, Ensemble, KnownTo, TouchRecord, earliest_expiry};
+use ringkeeper_zab::sessions::{KnownTo, TouchRecord, earliest_expiry};
+use ringkeeper_zab::{Leader, Learners};
 
 use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
-use crate::replica::member::Member;
 use crate::replica::member::events::Context;
-use crate::replica::member::role::Role;
+use crate::replica::member::learner::following::Following;
 
 /// How often an observer master scans all sessions while a disconnected observer may still be serving.
 const VOUCH_EVERY_MS: u64 = 150;
@@ -39,38 +38,58 @@ impl Expiry {
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
-        let (core, mono) = (&mut *cx.core, cx.now.mono);
-        self.check_earlier_leader(leader, settings, mono);
-        let (learners, now) = (leader.learners(), core.sessions.clock.now());
+        let core = &mut *cx.core;
+        self.check_earlier_leader(leader, settings, cx.now.mono);
+        let learners = leader.learners();
+        // The session table has a clock of its own, which skips this server's pauses. So the rules below use ages.
+        let now = core.sessions.clock.now();
+        // All shards, and the learners that still report, have reported their touches up to this time.
         let through = core.sessions.clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
         let unleased_ms = if learners.were_mixed() { 2 * (settings.sync_ms() + settings.tick_ms) } else { 0 };
-        let ago = |ms: u64| -(ms as i64);
+        // Each session whose timeout has passed lives on if the closure says so.
         core.sessions.table.postpone_each(through, now, |sessions, session| {
-            let (owner, timeout_ms) = (sessions.owner(session), sessions.longest_timeout_ms(session).unwrap_or(0));
-            let stopped_ms = match (owner, self.claims.get(&session)) {
-                (Some(Owner::Conn(_)), _) => return false,
-                (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),
-                (Some(Owner::Member(server)), _) => learners.stopped_ms(|_, other| other == server),
-                (None, Some(Some(server))) if mark("a kept session has been claimed") => {
-                    learners.stopped_ms(|_, other| other == *server)
+            let owner = sessions.owner(session);
+            if let Some(Owner::Conn(_)) = owner {
+                return false;
+            }
+            let mut silent_ms = sessions.last_touch(session).map_or(0, |at| now.millis_since(at));
+            let mut timeout_ms = sessions.longest_timeout_ms(session).unwrap_or(0);
+            let is_on_open_link = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
+            if !is_on_open_link {
+                // Rule E2: the client may have been served, and have raised its timeout, under an earlier leader.
+                silent_ms = silent_ms.min(cx.now.mono.millis_since(self.earlier_leader_until));
+                if let Some(raised_ms) = touches.longest_timeout_ms(session)
+                    && raised_ms > timeout_ms
+                    && mark("a raised timeout outlives its leader")
+                {
+                    timeout_ms = raised_ms;
                 }
-                // Its client may have kept its connection to any member through the election.
-                (None, _) => learners.stopped_ms(|_, _| true),
-            };
-            let touched = ago(sessions.last_touch(session).map_or(0, |at| now.millis_since(at)));
-            let is_claimed = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
-            let touched =
-                if is_claimed { touched } else { touched.max(ago(mono.millis_since(self.earlier_leader_until))) };
-            // A client may have raised its timeout under an earlier leader.
-            let is_raised = |ms: &i32| *ms > timeout_ms && !is_claimed && mark("a raised timeout outlives its leader");
-            let timeout_ms = touches.longest_timeout_ms(session).filter(is_raised).unwrap_or(timeout_ms);
-            earliest_expiry(touched, KnownTo::Leader { unleased_ms }, stopped_ms.map(ago), timeout_ms) >= 0
+            }
+            // On a time line where now is 0.
+            let ago = |ms: u64| -(ms as i64);
+            let served_until = self.unreported_service_ms(session, owner, learners).map(ago);
+            earliest_expiry(ago(silent_ms), KnownTo::Leader { unleased_ms }, served_until, timeout_ms) >= 0
         });
-        let stopped = learners.stopped_ms(|_, _| true).map(|ms| mono.minus_ms(ms));
-        for session in touches.take_expired(mono.minus_ms(now.millis_since(through)), stopped) {
+        // Rule E4: the sessions that have been silent since an earlier epoch.
+        let served_until = learners.stopped_ms(|_, _| true).map(|ms| cx.now.mono.minus_ms(ms));
+        for session in touches.take_expired(cx.now.mono.minus_ms(now.millis_since(through)), served_until) {
             core.sessions.table.expire_next(session);
         }
         core.expire_sessions(through, cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
+    }
+
+    /// Rule E1: how long ago a silent member may last have served the session. `None` if its member still reports.
+    fn unreported_service_ms(&self, session: SessionId, owner: Option<Owner>, learners: &Learners) -> Option<u64> {
+        match (owner, self.claims.get(&session)) {
+            (Some(Owner::Conn(_)), _) => None,
+            (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),
+            (Some(Owner::Member(server)), _) => learners.stopped_ms(|_, other| other == server),
+            (None, Some(Some(server))) if mark("a kept session has been claimed") => {
+                learners.stopped_ms(|_, other| other == *server)
+            }
+            // Its client may have kept its connection to any member through the election.
+            (None, _) => learners.stopped_ms(|_, _| true),
+        }
     }
 
     /// A learner reports these touches.
@@ -80,7 +99,10 @@ impl Expiry {
         for (session, timeout_ms) in sessions {
             core.sessions.table.vouch(session, core.sessions.clock.now(), Some(timeout_ms));
             if core.sessions.table.owner(session).is_none() && core.sessions.table.contains(session) {
-                self.claims.entry(session).or_insert(server).take_if(|first| Some(*first) != server);
+                let claimant = self.claims.entry(session).or_insert(server);
+                if *claimant != server {
+                    *claimant = None;
+                }
             }
         }
     }
@@ -89,7 +111,7 @@ impl Expiry {
     fn check_earlier_leader(&mut self, leader: &mut Leader, settings: &EnsembleSettings, now: Instant) {
         let is_absent = |id: &&_| **id != settings.me && !leader.learners().has_live(**id);
         let absent = settings.view.members.keys().filter(is_absent).count() as u64;
-        // One may be the old leader, and another one may follow it to its end.
+        // Without leases, an absent old leader serves until `syncLimit`, and an absent follower of it as long again.
         let apache_ms = absent.min(2) * (settings.sync_ms() + settings.tick_ms);
         let led_ms = leader.established_ms(now);
         if led_ms >= apache_ms {
@@ -102,8 +124,7 @@ impl Expiry {
 
     /// On an observer master, reports the sessions of disconnected observers as touched, because only the leader can
     /// postpone an expiry. A silent but connected observer needs no help: the leader sees the age of its reports.
-    pub fn vouch_for_lost_observers(&mut self, role: &mut Role, cx: &mut Context<'_>) {
-        let Role::Following(following) = role else { return };
+    pub fn vouch_for_lost_observers(&mut self, following: &mut Following, cx: &mut Context<'_>) {
         let lost = following.observers().map(|observers| observers.lingering_links()).unwrap_or_default();
         if lost.is_empty() || cx.now.mono.millis_since(self.vouched_at) < VOUCH_EVERY_MS {
             return;
@@ -120,56 +141,6 @@ impl Expiry {
                 sessions.set_owner(session, Some(Owner::Learner(*link)));
                 following.touch(sessions.live_timeout_ms(session).map(|timeout_ms| (session, timeout_ms)));
             }
-        }
-    }
-}
-
-// Touch records, which let a session's timeout run on across epochs.
-impl Member {
-    /// Must come before each round of pings: a voter's answer shows that it has the touches.
-    pub(in super::super) fn tick_touches(&mut self, cx: &mut Context<'_>) {
-        self.note_contacts(cx.now.mono);
-        if self.orders() {
-            self.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
-            let (views, leader) = (self.views(), self.role.leader());
-            let ensemble = Ensemble {
-                quorum_confirmed_at: leader.led(),
-                is_quorum: &|counts| views.has_quorum_of(counts),
-                all_share_touches: leader.learners().may_all_have(Ability::SharesTouches),
-                are_all_leased: !leader.is_mixed(),
-            };
-            self.leases.touches.advance(&ensemble, &cx.core.sessions.table, cx.now.mono);
-            self.relay_touches(cx);
-            self.leases.on_relayed(cx.now.mono);
-        }
-    }
-
-    /// On the leader, relays a handshake's touch ahead of the move's proposal. So a quorum has the touch when the move
-    /// commits.
-    pub(in super::super) fn share_handshake(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
-        self.leases.touches.touch(session, timeout_ms, cx.now.mono);
-        self.relay_touches(cx);
-    }
-
-    fn relay_touches(&mut self, cx: &mut Context<'_>) {
-        let leader = self.role.leader();
-        if cx.steps.master(|out| leader.learners_mut().relay_touches(&mut self.leases.touches, cx.now.mono, out)) {
-            leader.on_touches_relayed();
-        }
-    }
-
-    /// Records the members with which this one has a quorum link. An unlisted learner sends no summary, so it is
-    /// recorded under this member's own id, which always counts as unreported.
-    pub(in super::super) fn note_contacts(&mut self, now: Instant) {
-        let (leader, learners) = match &self.role {
-            Role::Leading(leader) => (None, Some(leader.learners())),
-            Role::Following(following) => (following.knows_epoch().then(|| following.leader()), following.observers()),
-            Role::Resting | Role::Looking => return,
-        };
-        let links = learners.into_iter().flat_map(|it| it.servers().chain(it.lingering_links()));
-        for server in links.map(|(_, server)| server).chain(leader) {
-            let is_listed = self.settings.view.members.contains_key(&server);
-            self.leases.touches.note_contact(if is_listed { server } else { self.settings.me }, now);
         }
     }
 }

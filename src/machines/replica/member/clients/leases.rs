@@ -15,12 +15,12 @@ use ringkeeper_wire::base::{Instant, LinkId, Origin, ServerId, SessionId, ShardI
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::{Ability, TouchRecord, UNSHARED_MS_MAX};
 
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
-use crate::replica::member::role::Role;
 use crate::replica::{EnsembleSettings, Replica};
 
 /// An Apache leader has no leases, and counts each request as a client's handshake. So a learner asks only as often as
@@ -60,6 +60,7 @@ pub struct LeaseRequests {
     first_asked_at: Option<Instant>,
     /// The next request says that the operator wants this server to lead.
     pub asks_to_lead: bool,
+    /// The priority that this server claims, and how many other voters it hears.
     pub priority: u8,
     pub reached_voters: u8,
     pub round_trip_ms: u64,
@@ -75,15 +76,13 @@ struct LeaseRequest {
 
 impl Leases {
     pub fn new(me: ServerId, shard_count: u16, now: Instant) -> Leases {
-        let (through, touches) = (vec![now; usize::from(shard_count)], TouchRecord::new(me, now));
-        let (shared_through, unshared) = (through.clone(), VecDeque::new());
         Leases {
-            reported_through: through,
+            reported_through: vec![now; usize::from(shard_count)],
             shortest_timeout_ms: None,
             quorum_confirmed_at: Instant::default(),
-            shared_through,
-            unshared,
-            touches,
+            shared_through: vec![now; usize::from(shard_count)],
+            unshared: VecDeque::new(),
+            touches: TouchRecord::new(me, now),
         }
     }
 
@@ -125,8 +124,10 @@ impl Leases {
     ) {
         let now = cx.now.mono;
         if following.lease_requests.unanswered.len() >= UNANSWERED_MAX {
-            if let Some(link) = observer {
-                let learners = following.master().learners_mut();
+            if let Some(link) = observer
+                && let Some(master) = following.master()
+            {
+                let learners = master.learners_mut();
                 cx.steps.master(|out| learners.drop_link(link, "the leader does not answer", out));
             }
             return;
@@ -177,42 +178,42 @@ impl Leases {
         // An Apache observer master forwards the request at once, but touches only every half tick.
         let is_via_master = following.leader() != leader;
         let lag_ms = if is_via_master && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
-        if let Some(link) = observer {
-            cx.steps.master(|out| following.master().grant(link, terms, expiring.as_deref(), out));
+        if let Some(link) = observer
+            && let Some(master) = following.master()
+        {
+            cx.steps.master(|out| master.grant(link, terms, expiring.as_deref(), out));
         }
-        let (took_ms, round_trip_ms) = (cx.now.mono.millis_since(at), &mut following.lease_requests.round_trip_ms);
+        let took_ms = cx.now.mono.millis_since(at);
+        let round_trip_ms = &mut following.lease_requests.round_trip_ms;
         *round_trip_ms = took_ms.min(*round_trip_ms + ROUND_TRIP_RISE_MS);
         self.quorum_confirmed_at = self.quorum_confirmed_at.max(at.minus_ms(terms.age_ms));
         // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
         if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
-            self.unshared = [(
-                self.quorum_confirmed_at,
-                through.iter().map(|through| self.quorum_confirmed_at.min(*through)).collect(),
-            )]
-            .into();
+            let confirmed_at = self.quorum_confirmed_at;
+            let shared = through.iter().map(|through| confirmed_at.min(*through)).collect();
+            self.unshared = VecDeque::from([(confirmed_at, shared)]);
         }
         // An age of 0 means that the leader and this member form a quorum.
+        let at_leader = if terms.age_ms == 0 { at } else { cx.now.mono };
         self.unshared.truncate(UNANSWERED_MAX);
-        self.unshared.push_back((if terms.age_ms == 0 { at } else { cx.now.mono }, through.clone()));
+        self.unshared.push_back((at_leader, through.clone()));
         // The summary must include every touch that the shards received under earlier leaders.
-        if self.all_reported_through() > *following.lease_requests.first_asked_at.get_or_insert(at)
-            && !is_apache
-            && !is_via_master
-        {
+        let first_asked_at = *following.lease_requests.first_asked_at.get_or_insert(at);
+        if self.all_reported_through() > first_asked_at && !is_apache && !is_via_master {
             cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
         }
-        expiring.iter().filter(|all| !all.is_empty()).for_each(|all| disconnect_expiring(all, cx));
-        let reported =
-            |shard: usize| if expiring.is_none() { Instant::default() } else { through[shard].minus_ms(lag_ms) };
-        self.tell_shards(reported, service, cx);
+        // Rule L7: a lease that cannot name the expiring sessions acknowledges no touch.
+        let Some(expiring) = expiring else { return self.tell_shards(|_| Instant::default(), service, cx) };
+        if !expiring.is_empty() {
+            disconnect_expiring(&expiring, cx);
+        }
+        self.tell_shards(|shard| through[shard].minus_ms(lag_ms), service, cx);
     }
 
     /// On the leader, renews the shards' lease after each quorum confirmation. No report is awaited, because expiry
     /// itself waits for the local shards' touches.
-    pub fn renew_as_leader(&mut self, role: &Role, service: Service, cx: &mut Context<'_>) {
-        if let Role::Leading(leader) = role
-            && leader.led() > self.quorum_confirmed_at
-        {
+    pub fn renew_as_leader(&mut self, leader: &Leader, service: Service, cx: &mut Context<'_>) {
+        if leader.led() > self.quorum_confirmed_at {
             self.quorum_confirmed_at = leader.led();
             self.tell_shards(|_| leader.led(), service, cx);
         }
@@ -236,26 +237,33 @@ impl Leases {
         self.tell_shards(|_| Instant::default(), service, cx);
     }
 
+    /// Sends each shard its lease. `reported`: up to when the leader has that shard's touches.
     fn tell_shards(&mut self, reported: impl Fn(usize) -> Instant, service: Service, cx: &mut Context<'_>) {
         assert!(self.quorum_confirmed_at <= cx.now.mono, "a quorum is confirmed for the future");
         while let Some((_, through)) = self.unshared.pop_front_if(|(at, _)| *at <= self.quorum_confirmed_at) {
-            self.shared_through.iter_mut().zip(through).for_each(|(shared, through)| *shared = through.max(*shared));
+            for (shared, through) in self.shared_through.iter_mut().zip(through) {
+                *shared = through.max(*shared);
+            }
         }
-        for (shard, shared) in self.shared_through.iter().enumerate().filter(|_| service == Service::Everybody) {
-            let lease =
-                Lease { reported: reported(shard), led: self.quorum_confirmed_at.min(shared.plus_ms(UNSHARED_MS_MAX)) };
+        if service != Service::Everybody {
+            return;
+        }
+        for (shard, shared) in self.shared_through.iter().enumerate() {
+            // Rule L3.
+            let led = self.quorum_confirmed_at.min(shared.plus_ms(UNSHARED_MS_MAX));
+            let lease = Lease { reported: reported(shard), led };
             cx.out.mail.push((ShardId(shard as u16), ToShard::Lease(lease)));
         }
     }
 
     /// After a learner rejoins with its clients, resends the touches that a quorum may lack. Older touches would
     /// prolong dead clients' sessions. Also resends raised timeouts, which a new leader does not know.
-    pub fn claim_sessions(&self, following: &mut Following, has_grown: impl Fn(Origin) -> bool, core: &Core) {
+    pub fn claim_sessions(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
         let since = self.shared_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         let is_due = |session| {
             core.sessions
                 .client_of(session)
-                .is_some_and(|it| has_grown(it) || self.touches.may_be_touched_since(session, since))
+                .is_some_and(|it| has_raised_timeout(it) || self.touches.may_be_touched_since(session, since))
         };
         let due = core.sessions.table.iter().filter(|(session, _)| is_due(*session));
         following.touch(due.filter_map(|(session, _)| Some((session, core.sessions.table.live_timeout_ms(session)?))));

@@ -288,7 +288,8 @@ impl Requests {
 
     /// Takes all that the lineage has not answered, in its order, and tells which connections have closed.
     pub fn take_unanswered(&mut self) -> (Vec<Request>, BTreeSet<Origin>) {
-        let (mut unanswered, mut closed) = (Vec::new(), BTreeSet::new());
+        let mut unanswered = Vec::new();
+        let mut closed = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
             assert!(!matches!(state, State::Ordered(..) | State::Overtaken(_)), "{state:?} outlives its epoch");
             if let Request::Closed(origin) = request {

@@ -1,5 +1,4 @@
-//! Which clients a member serves, and its local sessions (`localSessionsEnabled`, `localSessionsUpgradingEnabled`;
-//! parity section 5.5).
+//! A member's local sessions (`localSessionsEnabled`, `localSessionsUpgradingEnabled`; parity section 5.5).
 //!
 //! A local session is opened, renewed, closed and expired here, without a transaction, until it asks for an ephemeral.
 //! An ephemeral belongs to a session that every member knows, so the session is upgraded first: its createSession goes
@@ -12,21 +11,18 @@
 //!
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 
-use std::collections::BTreeSet;
-
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit, ToShard};
 use ringkeeper_state::session::{LocalSessions, Owner};
-use ringkeeper_wire::base::{ErrorCode, Instant, Origin, SessionId, ShardId, Xid};
+use ringkeeper_wire::base::{ErrorCode, Instant, Origin, SessionId, Xid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::{self, CreateRequest, MultiOp};
-use ringkeeper_wire::codec::{Reader, Writer};
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp};
+use ringkeeper_wire::codec::{Reader, Writer, request};
 use ringkeeper_wire::marks::mark;
 
-use super::grants::Grants;
-use super::requests::{Request, Requester, Requests, State};
-use super::shutdown::Shutdown;
+use super::Clients;
+use super::requests::{Request, Requester, State};
 use crate::replica::EnsembleSettings;
 use crate::replica::core::truncation::TruncatedSession;
 use crate::replica::core::{Admitted, Core};
@@ -34,32 +30,7 @@ use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::creation;
 use crate::replica::member::role::Role;
 
-pub struct Clients {
-    pub grants: Grants,
-    /// The open connections with a longer timeout than their sessions were opened with.
-    pub raised_timeouts: BTreeSet<Origin>,
-    service: Service,
-    /// Sessions that only this member knows.
-    local: LocalSessions,
-    /// The server is about to stop.
-    shutdown: Option<Shutdown>,
-}
-
 impl Clients {
-    pub fn new(tick_ms: u64) -> Clients {
-        Clients {
-            grants: Grants::default(),
-            raised_timeouts: BTreeSet::new(),
-            service: Service::Nobody,
-            local: LocalSessions::new(tick_ms),
-            shutdown: None,
-        }
-    }
-
-    pub fn service(&self) -> Service {
-        self.service
-    }
-
     pub fn local(&self) -> &LocalSessions {
         &self.local
     }
@@ -68,28 +39,6 @@ impl Clients {
     #[inline]
     pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
         core.sessions.client_of(session).or_else(|| self.local.owner(session))
-    }
-
-    /// Tells the shards, which close their connections. Local sessions end.
-    pub(super) fn change_service(&mut self, service: Service, cx: &mut Context<'_>) {
-        self.service = service;
-        self.local.clear();
-        self.raised_timeouts.clear();
-        if service == Service::Everybody {
-            cx.core.release(cx.out);
-        }
-        for shard in 0..cx.core.settings.shard_count {
-            cx.out.mail.push((ShardId(shard), ToShard::Serve(service)));
-        }
-    }
-
-    pub fn is_shutting_down(&self) -> bool {
-        self.shutdown.is_some()
-    }
-
-    /// The state of the graceful shutdown, which the first call starts.
-    pub(super) fn shutdown(&mut self, now: Instant) -> &mut Shutdown {
-        self.shutdown.get_or_insert(Shutdown::Transferring { since: now })
     }
 
     /// Tells the shard if a client asks for a longer timeout than its session was opened with.
@@ -107,7 +56,6 @@ impl Clients {
         &mut self,
         connect: &Connect,
         role: &Role,
-        requests: &mut Requests,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) -> bool {
@@ -123,42 +71,15 @@ impl Clients {
             if let Some(before) = self.local.renew(session, timeout_ms, origin, core.sessions.clock.now()) {
                 disconnect(before, role, cx);
             }
-            self.grants.grant_local(connect, requests, cx);
+            self.grants.grant_local(connect, &self.requests, cx);
             return true;
         }
         if self.local.is_upgrading(session) {
             // The leader may not have ordered its createSession yet, and would say that there is no such session.
-            requests.push(Requester::Client(origin).handshake(session, timeout_ms), State::Held);
+            self.requests.push(Requester::Client(origin).handshake(session, timeout_ms), State::Held);
             return true;
         }
         false
-    }
-
-    /// A handshake of a client that accepts a read-only server.
-    pub fn connect_read_only(
-        &mut self,
-        connect: &Connect,
-        role: &Role,
-        requests: &mut Requests,
-        settings: &EnsembleSettings,
-        cx: &mut Context<'_>,
-    ) {
-        let Connect { origin, session, .. } = *connect;
-        if !settings.local_sessions {
-            // Any other session takes a transaction. (Apache answers a new one with a bare reply header: UB-15.)
-            return disconnect(origin, role, cx);
-        }
-        if session != SessionId::NONE && cx.core.sessions.table.contains(session) {
-            if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
-                tracing::info!(%session, left_out, "a read-only server cannot renew a global session");
-            }
-            return disconnect(origin, role, cx);
-        }
-        if !self.connect_locally(connect, role, requests, settings, cx) {
-            // Another member's session may just not have reached this one.
-            let is_own = cx.core.sessions.ids.has_given(session);
-            cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
-        }
     }
 
     /// A connection is gone. Its session waits without an owner for the next one, or for its expiry.
@@ -185,7 +106,6 @@ impl Clients {
         &mut self,
         submit: &Submit,
         role: &mut Role,
-        requests: &mut Requests,
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) -> Option<ErrorCode> {
@@ -195,17 +115,16 @@ impl Clients {
         if !settings.local_sessions_upgrading {
             return Some(ErrorCode::EphemeralOnLocalSession);
         }
-        self.upgrade(submit.session, role, requests, cx);
+        self.upgrade(submit.session, role, cx);
         None
     }
 
-    fn upgrade(&mut self, session: SessionId, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
-        let (core, now) = (&mut cx.core, cx.now);
+    fn upgrade(&mut self, session: SessionId, role: &mut Role, cx: &mut Context<'_>) {
         let timeout_ms = self.local.upgrade(session).expect("a local session");
-        if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
+        if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
             tracing::info!(%session, left_out, "a local session becomes global");
         }
-        self.submit_upgrade(session, timeout_ms, role, requests, cx);
+        self.submit_upgrade(session, timeout_ms, role, cx);
     }
 
     /// Returns a session to the upgrading state after its createSession was truncated.
@@ -217,17 +136,13 @@ impl Clients {
     }
 
     /// Proposes or forwards the createSession of an upgrading session.
-    pub fn submit_upgrade(
-        &mut self,
-        session: SessionId,
-        timeout_ms: i32,
-        role: &mut Role,
-        requests: &mut Requests,
-        cx: &mut Context<'_>,
-    ) {
+    pub fn submit_upgrade(&mut self, session: SessionId, timeout_ms: i32, role: &mut Role, cx: &mut Context<'_>) {
         let upgrade = creation(session, timeout_ms, Origin::ELSEWHERE);
+        if let Role::Following(following) = role {
+            return self.requests.send(upgrade, &mut following.learner, cx);
+        }
         if !role.orders() {
-            return requests.send(upgrade, role.learner(), cx);
+            return self.requests.push(upgrade, State::Sent); // It is submitted in the next epoch.
         }
         let core = &mut *cx.core;
         core.note_session_before(core.zxids.proposed.next(), session);
@@ -235,7 +150,7 @@ impl Clients {
         self.finish_upgrade(session, core);
         let (zxid, changes) = core.propose(session, Xid(0), &Admitted::create_session(timeout_ms), cx.now);
         core.waiting.push(Entry { zxid, changes, answer: None });
-        requests.push(upgrade, State::Proposed(zxid));
+        self.requests.push(upgrade, State::Proposed(zxid));
     }
 
     /// The session is a global one now: it is in the log. Returns whether it was a local session of this server.
@@ -247,7 +162,7 @@ impl Clients {
     }
 
     /// Closes a local session at its client's request. No transaction is logged, but the reply keeps its order.
-    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, requests: &mut Requests, cx: &mut Context<'_>) {
+    pub fn close_local(&mut self, submit: &Submit, role: &mut Role, cx: &mut Context<'_>) {
         let Submit { origin, session, xid, .. } = *submit;
         self.local.close(session);
         let kind = AnswerKind::Reply { xid, error: None, body: Body::None };
@@ -255,17 +170,16 @@ impl Clients {
             // No earlier answer is on its way, and nothing will be committed.
             return cx.core.answer_now(origin, kind, cx.out);
         }
-        if !requests.is_waiting(session) {
-            return cx.core.answer(origin, kind);
+        match role {
+            // The leader answers a sync after all earlier requests.
+            Role::Following(following) if self.requests.is_waiting(session) => {
+                let mut body = Vec::new();
+                Writer(&mut body).string("/");
+                let sync = Submit { body: body.into(), ids: Default::default(), ..submit.clone() };
+                self.requests.send(Request::Sync(sync), &mut following.learner, cx);
+            }
+            _ => cx.core.answer(origin, kind),
         }
-        // The leader answers a sync after all earlier requests.
-        let mut body = Vec::new();
-        Writer(&mut body).string("/");
-        requests.send(
-            Request::Sync(Submit { body: body.into(), ids: Default::default(), ..submit.clone() }),
-            role.learner(),
-            cx,
-        );
     }
 
     /// The operator ends a session. Returns whether it is a local one of this member.

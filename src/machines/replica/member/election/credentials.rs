@@ -68,7 +68,8 @@ impl Credentials {
     }
 
     pub fn set_keys(&mut self, kept: Option<Key>, fresh: Key) {
-        (self.key, self.fresh_key) = (kept, Some(fresh));
+        self.key = kept;
+        self.fresh_key = Some(fresh);
     }
 
     /// This server is about to lead. A list that the operator has written anew may be that of a copy, and gets a key of
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn an_identity_is_agreed_when_all_that_can_carry_it_have_it() {
-        let (none, carries) = (LearnerIdentity::Reported(None), LearnerIdentity::Reported(proposed(99)));
+        let none = LearnerIdentity::Reported(None);
+        let carries = LearnerIdentity::Reported(proposed(99));
         assert_eq!(after(None, &[none, none]), proposed(99));
         assert_eq!(after(proposed(99), &[carries, none]), proposed(99));
         assert_eq!(after(proposed(99), &[carries, LearnerIdentity::Unsupported]), agreed(99));

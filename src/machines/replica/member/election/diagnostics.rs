@@ -10,7 +10,7 @@ use ringkeeper_zab::View;
 
 use super::stalls::DiskStalls;
 use super::voting::Voting;
-use crate::replica::EnsembleSettings;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::leader::rejoins::Rejoins;
 use crate::replica::member::role::Role;
@@ -94,14 +94,7 @@ impl Diagnostics {
         self.turned_away += clients;
     }
 
-    pub fn tick(
-        &mut self,
-        role: &Role,
-        voting: &Voting,
-        stalls: &DiskStalls,
-        settings: &EnsembleSettings,
-        now: Instant,
-    ) {
+    pub fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
         if self.turned_away > 0 && now.millis_since(*self.counted_since.get_or_insert(now)) >= WARN_EVERY_MS {
             let clients = std::mem::take(&mut self.turned_away);
             self.counted_since = None;
@@ -112,12 +105,13 @@ impl Diagnostics {
             );
         }
         if role.is_in_epoch() {
-            (self.no_quorum_since, self.last_dial) = (None, None);
+            self.no_quorum_since = None;
+            self.last_dial = None;
             return;
         }
         let since = *self.no_quorum_since.get_or_insert(now);
         if now.millis_since(self.warned_at.max(since)) >= WARN_EVERY_MS
-            && let Some(why) = self.why_no_quorum(role, voting, stalls, settings, now)
+            && let Some(why) = self.why_no_quorum(role, ensemble, stalls, now)
         {
             self.warned_at = now;
             tracing::warn!(code = "RK3110", "no quorum for {} s: {why}", now.millis_since(since) / 1000);
@@ -125,17 +119,11 @@ impl Diagnostics {
     }
 
     /// `None`: there is a quorum, it is too early to say, or this server catches up.
-    pub fn why_no_quorum(
-        &self,
-        role: &Role,
-        voting: &Voting,
-        stalls: &DiskStalls,
-        settings: &EnsembleSettings,
-        now: Instant,
-    ) -> Option<String> {
+    pub fn why_no_quorum(&self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) -> Option<String> {
         if role.is_in_epoch() {
             return None;
         }
+        let Ensemble { settings, voting, .. } = ensemble;
         let view = &settings.view;
         let before = Some(&self.last_end).filter(|it| !it.is_empty());
         let before = before.map(|why| format!("; the last role has ended because {why}")).unwrap_or_default();
@@ -144,7 +132,8 @@ impl Diagnostics {
             Role::Resting if stalls.is_stalled() => Some("this server waits for its own disk".to_owned()),
             Role::Following(following) if !following.knows_epoch() => {
                 let why = self.last_dial.as_deref().unwrap_or("no answer");
-                let (leader, at) = (following.leader(), listed(following.connection.addresses()));
+                let leader = following.leader();
+                let at = listed(following.connection.addresses());
                 Some(format!(
                     "an election has succeeded, but server {leader} ({at}) does not take this one: {why}{before}"
                 ))
@@ -171,7 +160,8 @@ impl Diagnostics {
 }
 
 fn describe_voters(voting: &Voting, view: &View, now: Instant) -> String {
-    let (mut answering, mut notes) = (0, String::new());
+    let mut answering = 0;
+    let mut notes = String::new();
     for member in view.members.values().filter(|member| view.is_voter(member.id)) {
         let absence = voting.mesh().absence(member.id, now);
         answering += usize::from(absence.is_none());

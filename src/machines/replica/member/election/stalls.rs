@@ -3,6 +3,7 @@
 use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
+use ringkeeper_zab::detector::timers::OWN_PAUSE_MS;
 
 use super::epochs::EpochFiles;
 use crate::replica::EnsembleSettings;
@@ -11,9 +12,6 @@ use crate::replica::member::learner::dialling::TRIES_MAX;
 
 /// A disk that has not answered for so long is stalled.
 pub const STALL_MS: u64 = 1_000;
-
-/// A longer time between two ticks was a pause of this server: the disk's answer may be waiting.
-const ELAPSED_MS_MAX: u64 = 150;
 
 /// A server that has given up for its disk lets the others elect first: for so long after they have stopped dialling
 /// it.
@@ -55,8 +53,11 @@ impl DiskStalls {
 
     /// Returns the milliseconds since the last tick that count as waiting. `state`: the role's name, for the log.
     pub fn tick(&mut self, epochs: &EpochFiles, state: &str, cx: &Context<'_>) -> u64 {
-        let (core, now) = (&*cx.core, cx.now.mono);
-        let elapsed_ms = now.millis_since(std::mem::replace(&mut self.last_tick, now)).min(ELAPSED_MS_MAX);
+        let core = &*cx.core;
+        let now = cx.now.mono;
+        // After a pause of this server, the disk's answer may be waiting.
+        let elapsed_ms = now.millis_since(self.last_tick).min(OWN_PAUSE_MS);
+        self.last_tick = now;
         let before_ms = self.longest_ms();
         let writes_files = !epochs.are_written() || core.storage.files_before_next_batch > 0;
         self.journal_ms = if core.storage.journal.is_writing() && core.storage.lineage.is_same() {

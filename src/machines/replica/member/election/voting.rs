@@ -14,11 +14,11 @@ use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::{Election, LinkIds, Mesh, View, Views};
+use ringkeeper_zab::detector::timers;
+use ringkeeper_zab::{Election, Learners, LinkIds, Mesh, View, Views};
 
 use super::credentials::Credentials;
 use crate::replica::member::events::Context;
-use crate::replica::member::role::Role;
 use crate::replica::{EmptyDisk, EnsembleSettings};
 
 /// The pause before the next election after a dispute. The leader refuses this member until it has a quorum, and one of
@@ -29,15 +29,6 @@ const DISPUTE_PAUSE_MS: u64 = 250;
 /// attempt waits, so that the member floods neither that leader nor its own log.
 const ATTEMPT_MS: u64 = 100;
 const ATTEMPTS_AT_ONCE: u64 = 20;
-
-/// How long an elected server waits for a quorum to come: its voters may have found a better one since. The time
-/// doubles with each term that fails, for members that are slow.
-const GATHER_MS_MAX: u64 = 1_000;
-
-/// How much of an election a server leaves to the others when no quorum has come to it. The time doubles with each
-/// such term, but not far: this server may be the only one that can lead.
-const STEP_BACK_MS: u64 = 500;
-const STEP_BACK_DOUBLINGS_MAX: u32 = 4;
 
 /// Where a member's data comes from. Only the ensemble's own is sure to have all that this member has acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -128,7 +119,7 @@ impl Voting {
         self.mesh.set_looking(true);
         // A new server says that it has nothing in epoch 0, and empty voters would found an ensemble on that word.
         let is_not_new = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
-        let current = current.max(Epoch(is_not_new.into()));
+        let current = if is_not_new { current.max(Epoch(1)) } else { current };
         let is_newcomer = origin == DataOrigin::EmptyDisk;
         if let (Some(last), DataOrigin::Prepared) = (last, origin) {
             tracing::info!(
@@ -178,15 +169,14 @@ impl Voting {
 
     /// This server begins to lead. Returns how long it waits for a quorum, in milliseconds.
     pub fn begin_term(&mut self) -> u64 {
-        let gather_ms = GATHER_MS_MAX.saturating_mul(1 << self.failed_terms.min(16));
+        let gather_ms = timers::gather_ms(self.failed_terms, self.mesh.distance_ms());
         self.failed_terms += 1;
-        gather_ms + 2 * self.mesh.distance_ms()
+        gather_ms
     }
 
     /// No quorum has come to this server's term (`zab/links.md`, rule P4).
     pub fn step_back(&mut self) {
-        let doublings = self.failed_terms.saturating_sub(1).min(STEP_BACK_DOUBLINGS_MAX);
-        let ms = (STEP_BACK_MS << doublings) + self.mesh.distance_ms();
+        let ms = timers::step_back_ms(self.failed_terms.saturating_sub(1), self.mesh.distance_ms());
         tracing::info!(ms, "no quorum has connected to this server's quorum port: it steps back in the next election");
         self.election.step_back(ms);
     }
@@ -329,23 +319,23 @@ impl Voting {
     }
 
     /// Shows this identity from now on, to voters and to learners.
-    pub fn set_identity(&mut self, identity: Identity, role: &mut Role) {
+    pub fn set_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
         self.credentials.set_identity(identity);
         self.mesh.set_identity(identity, self.credentials.stamp(&self.election.question()));
-        if role.has_learners() {
-            role.learners().set_identity(Some(identity));
+        if let Some(learners) = learners {
+            learners.set_identity(Some(identity));
         }
     }
 
     /// As [`Voting::set_identity`], if the identity is another one and the driver can keep it.
-    pub fn change_identity(&mut self, identity: Identity, role: &mut Role) {
+    pub fn change_identity(&mut self, identity: Identity, learners: Option<&mut Learners>) {
         if !self.credentials.keeps_identity() || self.credentials.identity() == Some(identity) {
             return;
         }
         if identity.is_agreed {
             tracing::info!(identity = %identity.id, "adopted the ensemble's identity");
         }
-        self.set_identity(identity, role);
+        self.set_identity(identity, learners);
     }
 }
 

@@ -12,9 +12,10 @@ use std::fmt;
 
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner};
+use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner, Learners};
 
 use crate::replica::EnsembleSettings;
+use crate::replica::core::Core;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
@@ -77,6 +78,11 @@ impl EpochChange {
     /// A leader orders nothing new meanwhile.
     pub fn is_planned(&self) -> bool {
         self.plan.is_some()
+    }
+
+    /// Whether the leader must answer all requests now, so that its epoch can end.
+    pub fn is_epoch_ending(&self, core: &Core) -> bool {
+        self.is_planned() || core.restore.is_under_way()
     }
 
     /// Whether a successor has been asked within this time.
@@ -156,9 +162,14 @@ impl EpochChange {
     }
 
     /// The old epoch has ended for this server. Tells its learners, if it has any.
-    pub fn announce(&mut self, next: Epoch, successor: Option<ServerId>, role: &mut Role, cx: &mut Context<'_>) {
-        if role.has_learners() {
-            let learners = role.learners();
+    pub fn announce(
+        &mut self,
+        next: Epoch,
+        successor: Option<ServerId>,
+        learners: Option<&mut Learners>,
+        cx: &mut Context<'_>,
+    ) {
+        if let Some(learners) = learners {
             cx.steps.master(|out| learners.announce(next.0, successor, out));
             // Sessions stay with the member that their clients are connected to, though its next link has another
             // number.
@@ -169,7 +180,8 @@ impl EpochChange {
         // A learner that is still on its way into this epoch would miss the announcement of another.
         self.outgrown_pause_end = self.outgrown_pause_end.max(cx.now.mono.plus_ms(PLAN_MS_MAX));
         let plan = self.plan(cx.now.mono);
-        (plan.next, plan.successor) = (Some(next), successor);
+        plan.next = Some(next);
+        plan.successor = successor;
     }
 
     pub fn end_plan(&mut self) {
@@ -193,20 +205,17 @@ impl EpochChange {
 
 // Leadership transfer.
 impl EpochChange {
-    /// On the leader: asks `wanted`, or the best follower, to lead next.
+    /// Asks `wanted`, or the best follower, to lead next. `leader` is `None` unless this server is the established leader.
     pub fn ask_successor(
         &mut self,
         wanted: Option<ServerId>,
-        role: &mut Role,
+        leader: Option<&mut Leader>,
         cx: &mut Context<'_>,
     ) -> Result<ServerId, TransferError> {
         if self.is_under_way(cx.now.mono) {
             return Err(TransferError::UnderWay);
         }
-        if !role.orders() {
-            return Err(TransferError::NotLeader);
-        }
-        let leader = role.leader();
+        let leader = leader.ok_or(TransferError::NotLeader)?;
         let successor = leader.successor(wanted).map_err(TransferError::NoSuccessor)?;
         tracing::info!(%successor, "handing leadership over");
         cx.steps.leader(|out| leader.prepare(successor, out));

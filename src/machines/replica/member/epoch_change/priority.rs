@@ -3,6 +3,11 @@
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::Leader;
+use ringkeeper_zab::detector::timers;
+
+use crate::replica::member::clients::leases::LeaseRequests;
+use crate::replica::member::ensemble::Ensemble;
+use crate::replica::member::events::Context;
 
 /// How long the preferred member must have been in step. The time doubles with each recent hand-over, so a member
 /// that fails whenever it leads causes few elections.
@@ -10,16 +15,14 @@ const CALM_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 7;
 const REMEMBERED_MS: u64 = 3_600_000;
 
-/// Doubles with each term to which no quorum comes.
-const STEP_BACK_MS: u64 = 30_000;
-
 #[derive(Default)]
 pub struct Priority {
     pub configured: u8,
     /// The operator has moved leadership away from this member, and it has not led since.
     pub is_waived: bool,
     /// When this member next asks the voters, to know how many it reaches.
-    pub next_question: Instant,
+    next_question: Instant,
+    /// How often this member has handed over for a priority, with less than [`REMEMBERED_MS`] between two times.
     hand_overs: u32,
     last_hand_over: Instant,
     /// The terms to which no quorum has come, since this member last led.
@@ -29,19 +32,28 @@ pub struct Priority {
 }
 
 impl Priority {
-    /// As this member tells its leader.
-    pub fn claimed(&self, now: Instant) -> u8 {
-        if self.is_waived || now < self.stepped_back_until && mark("a priority steps back") {
-            0
-        } else {
-            self.configured
+    /// At each tick of a learner: puts its priority into its next requests for a lease. A member that wants to lead
+    /// must also show that no follower would be left out, so it counts the voters that it hears.
+    pub fn claim(&mut self, requests: &mut LeaseRequests, ensemble: &mut Ensemble, cx: &mut Context<'_>) {
+        let now = cx.now.mono;
+        let abstains = self.is_waived || now < self.stepped_back_until && mark("a priority steps back");
+        requests.priority = if abstains { 0 } else { self.configured };
+        if requests.priority == 0 || ensemble.settings.observer {
+            return;
         }
+        if now >= self.next_question {
+            self.next_question = now.plus_ms(timers::ASK_AGAIN_MS);
+            ensemble.ask_voters(cx);
+        }
+        ensemble.voting.ask_silent_voters(cx);
+        let reached = ensemble.other_voters().filter(|voter| ensemble.voting.mesh().absence(*voter, now).is_none());
+        requests.reached_voters = reached.count().try_into().unwrap_or(u8::MAX);
     }
 
-    /// No quorum has come to this member's term.
+    /// No quorum has come to this member's term (rule P4).
     pub fn step_back(&mut self, now: Instant) {
-        self.stepped_back_until = now.plus_ms(STEP_BACK_MS << self.unattended_terms);
-        self.unattended_terms = (self.unattended_terms + 1).min(DOUBLINGS_MAX);
+        self.stepped_back_until = now.plus_ms(timers::no_priority_ms(self.unattended_terms));
+        self.unattended_terms = self.unattended_terms.saturating_add(1);
     }
 
     pub fn on_leading(&mut self) {
@@ -53,11 +65,14 @@ impl Priority {
     pub fn take_due(&mut self, leader: &Leader, now: Instant) -> Option<ServerId> {
         let since_ms = now.millis_since(self.last_hand_over);
         let recent = if since_ms < REMEMBERED_MS { self.hand_overs.min(DOUBLINGS_MAX) } else { 0 };
-        let successor = leader.preferred_successor(self.configured, CALM_MS << recent)?;
-        if recent > 0 && since_ms < CALM_MS << recent || !mark("leadership returns by priority") {
+        let calm_ms = CALM_MS << recent;
+        let successor = leader.preferred_successor(self.configured, calm_ms)?;
+        let is_too_soon = recent > 0 && since_ms < calm_ms;
+        if is_too_soon || !mark("leadership returns by priority") {
             return None;
         }
-        (self.hand_overs, self.last_hand_over) = (recent + 1, now);
+        self.hand_overs = recent + 1;
+        self.last_hand_over = now;
         Some(successor)
     }
 }

@@ -4,17 +4,13 @@
 use std::collections::BTreeMap;
 
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId};
-use ringkeeper_zab::{Leader, View};
+use ringkeeper_zab::Leader;
+use ringkeeper_zab::detector::timers::{PORT_CHECK_INTERVAL_MS, PORT_CHECK_MS};
 
 use crate::replica::PeerEffect;
-use crate::replica::member::election::voting::Voting;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::links::{LinkKind, Links};
-
-const CHECK_EVERY_MS: u64 = 10_000;
-
-/// Long enough for the second SYN. Also the interval of checks that fail.
-const DIAL_MS: u64 = 1_500;
 
 /// A port counts as closed after so many failures in a row.
 const FAILURES_MIN: u32 = 2;
@@ -33,14 +29,8 @@ struct PortCheck {
 }
 
 impl DialChecks {
-    pub fn tick(
-        &mut self,
-        leader: &mut Leader,
-        view: &View,
-        voting: &mut Voting,
-        links: &mut Links,
-        cx: &mut Context<'_>,
-    ) {
+    pub fn tick(&mut self, leader: &mut Leader, ensemble: &mut Ensemble, links: &mut Links, cx: &mut Context<'_>) {
+        let view = &ensemble.settings.view;
         self.0.retain(|link, (voter, _)| leader.learners().has(*link) && view.is_voter(*voter));
         for (quorum_link, voter) in leader.ringkeeper_voters().filter(|(_, voter)| view.is_voter(*voter)) {
             let (_, checks) = self.0.entry(quorum_link).or_insert_with(|| (voter, Default::default()));
@@ -49,12 +39,12 @@ impl DialChecks {
                 if check.link.is_some() || cx.now.mono < check.due {
                     continue;
                 }
-                let link = voting.link_ids().next();
+                let link = ensemble.voting.link_ids().next();
                 links.set(link, LinkKind::DialCheck);
                 check.link = Some(link);
-                check.due = cx.now.mono.plus_ms(DIAL_MS);
+                check.due = cx.now.mono.plus_ms(PORT_CHECK_MS);
                 check.addresses = addresses_of(&view.members[&voter]);
-                let timeout_ms = DIAL_MS + voting.mesh().distance_ms();
+                let timeout_ms = PORT_CHECK_MS + ensemble.voting.mesh().distance_ms();
                 cx.out.peer.push(PeerEffect::Dial { link, to: check.addresses.clone(), timeout_ms });
             }
         }
@@ -64,7 +54,7 @@ impl DialChecks {
     pub fn on_connected(&mut self, link: LinkId, now: Instant) {
         if let Some(check) = self.end_dial(link) {
             check.failures = 0;
-            check.due = now.plus_ms(CHECK_EVERY_MS);
+            check.due = now.plus_ms(PORT_CHECK_INTERVAL_MS);
         }
     }
 

@@ -17,9 +17,9 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{CommittedLog, Learners, Plan, SyncKind};
 
 use crate::replica::core::Core;
-use crate::replica::member::election::stalls::{DiskStalls, STALL_MS};
+use crate::replica::member::election::stalls::STALL_MS;
 use crate::replica::member::events::Context;
-use crate::replica::member::role::Role;
+use crate::replica::member::role::Master;
 use crate::replica::recovery::put_committed;
 use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder};
 
@@ -133,11 +133,12 @@ impl LearnerSync {
         link: LinkId,
         learner_last: Zxid,
         settings: &CatchUp,
-        stalls: &DiskStalls,
-        role: &mut Role,
+        is_disk_stalled: bool,
+        master: &mut Master<'_>,
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
-        let is_ringkeeper = role.learners().is_stamped(link) && !settings.force_snapshot;
+        let is_ringkeeper = master.learners().is_stamped(link) && !settings.force_snapshot;
+        // A ringkeeper whose log has forked from ours truncates to the fork, and gets the rest as any other learner.
         let fork = self
             .committed_log
             .fork_of(learner_last)
@@ -149,30 +150,32 @@ impl LearnerSync {
                 link,
                 trunc.unwrap_or(Packet::bare(PacketKind::Diff, zxid)),
                 after,
-                role.learners(),
+                master.learners(),
                 cx,
             ),
-            Plan::Trunc { to } => self.send_lineage(link, Packet::bare(PacketKind::Trunc, to), to, role.learners(), cx),
+            Plan::Trunc { to } => {
+                self.send_lineage(link, Packet::bare(PacketKind::Trunc, to), to, master.learners(), cx)
+            }
             Plan::Older => {
-                let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !stalls.is_stalled());
+                let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !is_disk_stalled);
                 let Some(mut order) = factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx))
                 else {
-                    return send_snapshot(link, role, cx);
+                    return send_snapshot(link, master, cx);
                 };
                 if is_ringkeeper && learner_last > Zxid::ZERO {
                     order.bytes_max = order.bytes_max.max(SHORT_STRETCH_BYTES);
                 }
-                if role.learners().resumes(link) {
+                if master.learners().resumes(link) {
                     order.bytes_max = u64::MAX;
                 }
                 self.read_stretch(
                     order,
                     trunc.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),
-                    role.learners(),
+                    master.learners(),
                     cx,
                 )
             }
-            Plan::Snap => send_snapshot(link, role, cx),
+            Plan::Snap => send_snapshot(link, master, cx),
         }
     }
 
@@ -255,7 +258,7 @@ impl LearnerSync {
 
     /// Passes news of a stretch on. Returns the learner's link if it needs a snapshot instead.
     #[must_use]
-    pub fn on_stretch(&mut self, news: StretchNews, role: &mut Role, cx: &mut Context<'_>) -> Option<LinkId> {
+    pub fn on_stretch(&mut self, news: StretchNews, learners: &mut Learners, cx: &mut Context<'_>) -> Option<LinkId> {
         let now = cx.now.mono;
         let (StretchNews::Proven { link }
         | StretchNews::Refused { link, .. }
@@ -269,7 +272,6 @@ impl LearnerSync {
         if !matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. }) {
             self.stretches.remove(&link);
         }
-        let learners = role.learners();
         match news {
             StretchNews::Proven { .. } => {
                 cx.core.telemetry.metrics.count(Counter::DiffCount);
@@ -298,14 +300,14 @@ impl LearnerSync {
         &mut self,
         link: LinkId,
         why: &str,
-        role: &mut Role,
+        learners: &mut Learners,
         cx: &mut Context<'_>,
     ) -> Option<LinkId> {
         if self.unread.contains(&link) {
             cx.out.stretches.push(StretchEffect::Forget { link });
-            return self.on_stretch(StretchNews::Refused { link, why: why.into() }, role, cx);
+            return self.on_stretch(StretchNews::Refused { link, why: why.into() }, learners, cx);
         }
-        cx.steps.master(|out| role.learners().drop_link(link, why, out));
+        cx.steps.master(|out| learners.drop_link(link, why, out));
         None
     }
 
@@ -373,8 +375,8 @@ impl Iterator for DiffChunks {
 
 /// Queues the state as it is in memory. That includes proposals without a quorum, so nothing of it leaves before they
 /// have one. Returns as [`LearnerSync::begin`].
-pub fn send_snapshot(link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Option<Zxid> {
-    admit_sync(link, SyncKind::Snap, role.learners(), cx)?;
+pub fn send_snapshot(link: LinkId, master: &mut Master<'_>, cx: &mut Context<'_>) -> Option<Zxid> {
+    admit_sync(link, SyncKind::Snap, master.learners(), cx)?;
     let core = &mut *cx.core;
     let zxid = core.zxids.proposed;
     core.telemetry.metrics.count(Counter::SnapCount);
@@ -382,8 +384,8 @@ pub fn send_snapshot(link: LinkId, role: &mut Role, cx: &mut Context<'_>) -> Opt
     // The state is only frozen now. It is encoded as fast as the learner takes the bytes.
     let state = StreamChunks::new(&core.tree, core.sessions.table.iter());
     let snap = Packet::bare(PacketKind::Snap, zxid).to_bytes();
-    let committed = role.last_committed();
-    cx.steps.master(|out| role.learners().feed_snapshot(link, (zxid, committed), snap, state, out));
+    let committed = master.last_committed();
+    cx.steps.master(|out| master.learners().feed_snapshot(link, (zxid, committed), snap, state, out));
     Some(zxid)
 }
 

@@ -37,7 +37,8 @@ mod tests {
     #[test]
     fn a_member_flaps_from_its_fifth_quick_join_until_it_stays() {
         let flaps = |joins: u64, every_s: u64, stayed_s: u64| {
-            let (mut rejoins, at) = (Rejoins::default(), |seconds| Instant(0).plus_ms(1000 * seconds));
+            let mut rejoins = Rejoins::default();
+            let at = |seconds| Instant(0).plus_ms(1000 * seconds);
             (1..=joins).for_each(|join| rejoins.on_joined(ServerId(2), at(join * every_s)));
             rejoins.flapping(at(joins * every_s + stayed_s)) == [ServerId(2)]
         };

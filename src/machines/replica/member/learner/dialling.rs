@@ -4,15 +4,13 @@
 //! tries one of them after the other, to take load off the leader. A leader that was only just elected may not listen
 //! yet, so it is dialled a few times; after that the server looks for a leader anew.
 //!
-//! Until a learner is up to date, its leader may be silent for long: it waits for its disk, or for other learners. So
-//! the learner *probes* it: it asks on the election port whether the leader still leads.
-//!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, SplitMix64};
 use ringkeeper_wire::codec::peer::PacketKind;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::detector::timers::MASTER_DIAL_MS;
 use ringkeeper_zab::sessions::{SendQueue, ToDriver};
 use ringkeeper_zab::{LinkIds, View};
 
@@ -23,16 +21,6 @@ use crate::replica::{Effects, EnsembleSettings, PeerEffect};
 
 /// Attempts before the server looks for a leader anew.
 pub const TRIES_MAX: u32 = 5;
-
-/// All attempts at one observer master take no longer: there are others, and a host without power does not even refuse.
-/// Long enough for the second SYN.
-const MASTER_WAIT_MS: u64 = 1_200;
-
-/// A leader that has been silent for so long is probed.
-pub const PROBE_EVERY_MS: u64 = 200;
-
-/// The leader is suspected after so many probes, and one more for each failed attempt to follow.
-const PROBES: usize = 4;
 
 /// What a learner keeps from one link to the next.
 pub struct Dialler {
@@ -57,6 +45,13 @@ pub struct Route {
     pub is_new_master: bool,
 }
 
+#[derive(Clone, Copy)]
+struct PickedMaster {
+    id: ServerId,
+    /// All masters have been tried before this one.
+    begins_new_round: bool,
+}
+
 impl Dialler {
     pub fn new(settings: &EnsembleSettings, seed: u64) -> Dialler {
         let rng = SplitMix64(seed.wrapping_add(settings.me.0 as u64)); // Members may begin in the same millisecond.
@@ -69,44 +64,54 @@ impl Dialler {
     pub fn set_voters(&mut self, view: &View) {
         self.voters = view.voters().collect();
         self.rng.shuffle(&mut self.voters);
-        (self.next, self.failed_attempts) = (0, 0);
+        self.next = 0;
+        self.failed_attempts = 0;
     }
 
     /// Chooses whom to dial, and when. `candidates` has the addresses.
     pub fn route(&mut self, leader: ServerId, candidates: &View, settings: &EnsembleSettings, now: Instant) -> Route {
         self.failed_attempts += 1;
-        // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
-        let masters = self.voters.iter().filter(|it| !(**it == leader && mark("each observer master is tried once")));
-        let may_be_needed = settings.reconfig.is_some() && self.failed_attempts > masters.count();
-        let port = settings.observer_master_port.filter(|_| settings.observer && !may_be_needed);
-        let picked = port.and_then(|port| Some((port, self.pick_master(leader)?)));
-        let master = picked.map(|(_, (voter, _))| voter);
-        let is_new_master = std::mem::replace(&mut self.last_master, master) != master;
-        let (server, port, waits, budget_ms) = match picked {
-            Some((port, (voter, has_wrapped))) => {
-                (voter, Some(port), has_wrapped, settings.dial_ms().min(MASTER_WAIT_MS))
-            }
-            None => (leader, None, settings.observer, settings.dial_ms()),
-        };
+        let master = if self.tries_master(leader, settings) { self.pick_master(leader) } else { None };
+        let master_id = master.map(|master| master.id);
+        let is_new_master = self.last_master != master_id;
+        self.last_master = master_id;
+
+        let server = master_id.unwrap_or(leader);
         let mut to = candidates.members.get(&server).map(|member| member.quorum_addresses()).unwrap_or_default();
-        to.iter_mut().for_each(|at| at.port = port.unwrap_or(at.port));
+        let mut budget_ms = settings.dial_ms();
+        if master.is_some()
+            && let Some(port) = settings.observer_master_port
+        {
+            to.iter_mut().for_each(|address| address.port = port);
+            budget_ms = budget_ms.min(MASTER_DIAL_MS);
+        }
         // Observers wait a random time, so that they do not all come at once (`observer.reconnectDelayMs`).
+        let waits = settings.observer && master.is_none_or(|master| master.begins_new_round);
         let delay_ms = self.random_delay_ms(if waits { settings.observer_reconnect_delay_ms } else { 0 });
         Route { server, dialling: Dialling::new(to, now.plus_ms(delay_ms), budget_ms), is_new_master }
     }
 
-    /// The next voter that is not the leader, which serves no observers on that port, and whether all have been tried
-    /// before. `None` if there is nobody but the leader.
-    fn pick_master(&mut self, leader: ServerId) -> Option<(ServerId, bool)> {
-        let mut has_wrapped = false;
+    /// Whether this attempt goes to an observer master.
+    fn tries_master(&self, leader: ServerId, settings: &EnsembleSettings) -> bool {
+        let is_leader = |voter: ServerId| voter == leader && mark("each observer master is tried once");
+        let master_count = self.voters.iter().filter(|voter| !is_leader(**voter)).count();
+        // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
+        let may_be_needed = settings.reconfig.is_some() && self.failed_attempts > master_count;
+        settings.observer && settings.observer_master_port.is_some() && !may_be_needed
+    }
+
+    /// The next voter that is not the leader, which serves no observers on that port. `None` if there is none.
+    fn pick_master(&mut self, leader: ServerId) -> Option<PickedMaster> {
+        let mut begins_new_round = false;
         for _ in 0..=self.voters.len() {
             if self.next >= self.voters.len() {
-                (self.next, has_wrapped) = (0, true);
+                self.next = 0;
+                begins_new_round = true;
             }
             self.next += 1;
             match self.voters.get(self.next - 1) {
                 Some(voter) if *voter == leader => {}
-                voter => return voter.map(|voter| (*voter, has_wrapped)),
+                voter => return voter.map(|voter| PickedMaster { id: *voter, begins_new_round }),
             }
         }
         None
@@ -149,30 +154,14 @@ pub struct LeaderConnection {
     link: LinkId,
     dialling: Dialling,
     choice: LeaderChoice,
-    unanswered_probes: usize,
-    next_probe: Instant,
     /// The requests of clients, once the leader has shown that it is a ringkeeper.
     requests: Option<SendQueue>,
-}
-
-/// What a learner does about its leader's silence.
-pub enum Probe {
-    Wait,
-    Ask,
-    GiveUp,
 }
 
 impl LeaderConnection {
     pub fn new(dialling: Dialling, choice: LeaderChoice) -> LeaderConnection {
         // The link gets its number with the first attempt.
-        LeaderConnection {
-            link: LinkId(0),
-            dialling,
-            choice,
-            unanswered_probes: 0,
-            next_probe: Instant::default(),
-            requests: None,
-        }
+        LeaderConnection { link: LinkId(0), dialling, choice, requests: None }
     }
 
     pub fn is_appointed(&self) -> bool {
@@ -218,28 +207,9 @@ impl LeaderConnection {
     }
 
     pub fn on_drained(&mut self, out: &mut Effects) {
-        self.requests.iter_mut().for_each(|queue| queue.on_drained(effects_of(self.link, out)));
-    }
-
-    pub fn on_leader_alive(&mut self) {
-        self.unanswered_probes = 0;
-    }
-
-    pub fn on_leader_silent(&mut self, failed_attempts: usize, now: Instant) -> Probe {
-        if now < self.next_probe {
-            return Probe::Wait;
+        if let Some(queue) = &mut self.requests {
+            queue.on_drained(effects_of(self.link, out));
         }
-        if self.unanswered_probes + 1 >= PROBES + failed_attempts {
-            return Probe::GiveUp;
-        }
-        self.unanswered_probes += 1;
-        self.next_probe = now.plus_ms(PROBE_EVERY_MS);
-        Probe::Ask
-    }
-
-    /// Whether the leader has had time for a probe, and has not answered it.
-    pub fn has_missed_a_probe(&self) -> bool {
-        self.unanswered_probes > 1
     }
 }
 

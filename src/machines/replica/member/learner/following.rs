@@ -13,16 +13,17 @@ use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Basic;
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::peer::TOUCH_BYTES;
-use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_wire::codec::vote::{Notification, PeerState};
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::detector::{Probes, Suspicion};
 use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
-use super::dialling::{LeaderConnection, PROBE_EVERY_MS, Probe};
+use super::dialling::LeaderConnection;
 use super::rejoin::Rejoin;
-use super::suspicion::Suspicion;
 use super::sync::Synchronization;
 use crate::replica::EnsembleSettings;
 use crate::replica::member::clients::leases::LeaseRequests;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 
 /// Lives on: the replication core of a learner.
@@ -31,6 +32,8 @@ pub struct Following {
     pub connection: LeaderConnection,
     pub sync: Synchronization,
     pub suspicion: Suspicion,
+    pub probes: Probes,
+    /// `Some` while the leader repeats proposals that this follower has.
     pub rejoin: Option<Rejoin>,
     pub lease_requests: LeaseRequests,
     /// A request for a lease has been answered, which shows what kind the leader is of.
@@ -59,6 +62,7 @@ impl Following {
             connection,
             sync: Synchronization::default(),
             suspicion: Suspicion::default(),
+            probes: Probes::default(),
             rejoin: None,
             lease_requests: LeaseRequests::default(),
             has_lease: false,
@@ -102,25 +106,15 @@ impl Following {
         }
     }
 
-    /// Decides what to do about a leader that has not made this learner up to date yet; see `dialling.rs`.
-    pub fn probe(
-        &mut self,
-        is_apache: bool,
-        failed_attempts: usize,
-        settings: &EnsembleSettings,
-        now: Instant,
-    ) -> Probe {
-        // Apache's leaders may pause to collect garbage, and would wait for this server until initLimit. Their kernel
-        // accepts a connection all the same.
-        let is_mixed = is_apache && !self.learner.is_dialling();
-        let timeout_ms = if is_mixed { settings.sync_ms() } else { PROBE_EVERY_MS };
-        // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
-        let is_pinged = !is_mixed && self.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE");
-        if self.is_live || self.learner.silent_ms(now) < timeout_ms && !is_pinged {
-            self.connection.on_leader_alive();
-            return Probe::Wait;
+    /// `from` has said whom it follows. `leader` is the ensemble's leader, also if this server learns from a master.
+    pub fn on_notification(&mut self, from: ServerId, said: &Notification, leader: ServerId) {
+        if said.leader == self.leader() && said.state != PeerState::Looking {
+            self.sync.on_supporter(from);
         }
-        self.connection.on_leader_silent(failed_attempts, now)
+        let expected = if from == leader { PeerState::Leading } else { PeerState::Following };
+        if from == self.leader() && said.state == expected {
+            self.probes.on_leader_alive();
+        }
     }
 
     /// DIFF: the leader's lineage continues this one, so everything up to `last` is committed. A COMMIT that was lost
@@ -195,27 +189,21 @@ impl Following {
 // As observer master.
 impl Following {
     /// This server is up to date. From now on observers may learn from it, if `observerMasterPort` is set.
-    pub fn serve_observers(
-        &mut self,
-        identity: Option<Identity>,
-        backlog_bytes_max: usize,
-        settings: &EnsembleSettings,
-        cx: &Context<'_>,
-    ) {
+    pub fn serve_observers(&mut self, ensemble: &Ensemble, cx: &Context<'_>) {
+        let settings = &ensemble.settings;
         if settings.observer_master_port.is_some() && !settings.observer {
             let view = settings.view.clone();
             let mut limits = settings.observer_limits();
-            limits.backlog_bytes_max = limits.backlog_bytes_max.min(backlog_bytes_max);
+            limits.backlog_bytes_max = limits.backlog_bytes_max.min(ensemble.tuning.backlog_bytes_max);
             let mut master = ObserverMaster::new(view, limits, self.epoch().0, cx.core.zxids.committed, cx.now.mono);
-            master.learners_mut().set_identity(identity);
+            master.learners_mut().set_identity(ensemble.identity());
             self.master = Some(Box::new(master));
         }
     }
 
-    /// # Panics
-    /// If this server is no observer master: links of observers end together with that role.
-    pub fn master(&mut self) -> &mut ObserverMaster {
-        self.master.as_mut().expect("this server serves observers")
+    /// `None` if this server is no observer master.
+    pub fn master(&mut self) -> Option<&mut ObserverMaster> {
+        self.master.as_deref_mut()
     }
 
     /// `None` if this server is no observer master.
@@ -229,7 +217,9 @@ impl Following {
     }
 
     pub fn set_view(&mut self, view: &Arc<View>) {
-        self.master.iter_mut().for_each(|master| master.set_view(view.clone()));
+        if let Some(master) = &mut self.master {
+            master.set_view(view.clone());
+        }
     }
 
     pub fn inform_observers(&mut self, zxid: Zxid, record: &Bytes, designated: Option<ServerId>, cx: &mut Context<'_>) {

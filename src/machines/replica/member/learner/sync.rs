@@ -29,7 +29,9 @@ pub enum DigestCheck {
 struct Difference {
     since: Instant,
     last: Instant,
+    /// When the voters were last asked whom they follow.
     polled: Instant,
+    /// The voters that have answered since then that they follow the same leader.
     supporters: BTreeSet<ServerId>,
 }
 
@@ -89,12 +91,12 @@ impl Synchronization {
         self.disowns_past = disputed.is_some() || self.sets_aside && !is_identified;
     }
 
-    /// A transaction has been applied. `is_advice`: the leader is Apache's, whose digests are sometimes wrong.
+    /// A transaction has been applied. `is_apache`: the leader is Apache's, whose digests are sometimes wrong.
     pub fn check_digest(
         &mut self,
         zxid: Zxid,
         promised: Option<TxnDigest>,
-        is_advice: impl FnOnce() -> bool,
+        is_apache: impl FnOnce() -> bool,
         core: &mut Core,
         now: Instant,
     ) -> DigestCheck {
@@ -103,14 +105,15 @@ impl Synchronization {
             return DigestCheck::Agrees;
         };
         if promised.tree == digest {
-            (self.is_fuzzy, self.difference) = (false, None);
+            self.is_fuzzy = false;
+            self.difference = None;
             return DigestCheck::Agrees;
         }
         if self.is_fuzzy {
-            return if is_advice() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
+            return if is_apache() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
         }
         core.telemetry.metrics.count(Counter::DigestMismatchesCount);
-        if !(is_advice() && mark("Apache's digest is advice")) {
+        if !(is_apache() && mark("Apache's digest is advice")) {
             tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
             return DigestCheck::Disputed;
         }
@@ -131,17 +134,22 @@ impl Synchronization {
 
     /// This server says that it follows the same leader, or is that leader.
     pub fn on_supporter(&mut self, server: ServerId) {
-        self.difference.iter_mut().for_each(|difference| _ = difference.supporters.insert(server));
+        if let Some(difference) = &mut self.difference {
+            difference.supporters.insert(server);
+        }
     }
 
     /// Now and then, while a difference lasts: the supporters since the last time. The caller asks the voters anew.
     pub fn poll_for_healing(&mut self, now: Instant) -> Option<BTreeSet<ServerId>> {
-        let difference = self
-            .difference
-            .as_mut()
-            .filter(|it| it.last.millis_since(it.since) >= LASTING_MS && now.millis_since(it.polled) >= POLL_MS)?;
-        let is_fresh = now.millis_since(std::mem::replace(&mut difference.polled, now)) < 2 * POLL_MS;
-        Some(std::mem::take(&mut difference.supporters).into_iter().filter(|_| is_fresh).collect())
+        let difference = self.difference.as_mut()?;
+        let since_poll_ms = now.millis_since(difference.polled);
+        if difference.last.millis_since(difference.since) < LASTING_MS || since_poll_ms < POLL_MS {
+            return None;
+        }
+        difference.polled = now;
+        let supporters = std::mem::take(&mut difference.supporters);
+        let are_fresh = since_poll_ms < 2 * POLL_MS;
+        Some(if are_fresh { supporters } else { BTreeSet::new() })
     }
 
     pub fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {

@@ -5,12 +5,11 @@ use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
 use crate::replica::Reload;
-use crate::replica::member::Member;
 use crate::replica::member::events::Context;
-use crate::replica::member::role::Role;
+use crate::replica::member::handlers::FollowHandler;
 
-impl Member {
-    pub(super) fn truncate_after(&mut self, to: Zxid, cx: &mut Context<'_>) {
+impl FollowHandler<'_> {
+    pub fn truncate_after(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         tracing::warn!(
             code = "RK3202",
@@ -28,37 +27,39 @@ impl Member {
         }
         // The beginning of an epoch is no transaction, and may be committed behind `to`.
         let kept = to.max(core.zxids.committed);
-        let mut lost = self.requests.on_truncated(kept, core.waiting.truncate_after(kept));
-        for it in core.truncate_sessions(&lost) {
-            let was_local = self.settings.local_sessions && core.sessions.ids.has_given(it.session);
+        let mut to_disconnect = self.clients.requests.on_truncated(kept, core.waiting.truncate_after(kept));
+        // These sessions have lost their createSession.
+        for truncated in core.truncate_sessions(&to_disconnect) {
+            let was_local = self.ensemble.settings.local_sessions && core.sessions.ids.has_given(truncated.session);
             if was_local && mark("a truncated upgrade is repeated") {
-                self.clients.repeat_upgrade(&it, core);
+                self.clients.repeat_upgrade(&truncated, core);
             } else {
-                lost.insert(it.origin);
+                to_disconnect.insert(truncated.origin);
             }
         }
-        lost.into_iter().for_each(|origin| core.answer_now(origin, AnswerKind::Hangup, cx.out));
-        self.membership.read_logged(&self.settings, core);
-        self.membership.announce(&mut self.voting, &self.settings, cx.out);
+        for origin in to_disconnect {
+            core.answer_now(origin, AnswerKind::Hangup, cx.out);
+        }
+        self.ensemble.membership.read_logged(&self.ensemble.settings, core);
+        self.ensemble.announce_members(cx.out);
         self.learner_sync.restart(to);
         self.truncate_journal(cx);
     }
 
     /// Rewinds the journal to match the truncated tree. If that is impossible, NEWLEADER will need a snapshot.
-    pub(super) fn truncate_journal(&mut self, cx: &mut Context<'_>) {
-        if let Role::Following(following) = &self.role
-            && !(self.settings.logs() && cx.core.storage.begin_rewind(cx.core.zxids.proposed, following.epoch()))
-        {
+    pub fn truncate_journal(&mut self, cx: &mut Context<'_>) {
+        let is_rewinding = self.ensemble.settings.logs()
+            && cx.core.storage.begin_rewind(cx.core.zxids.proposed, self.following.epoch());
+        if !is_rewinding {
             self.finish_truncation(cx);
         }
     }
 
-    pub(in super::super) fn finish_truncation(&mut self, cx: &mut Context<'_>) {
-        if let Role::Following(following) = &mut self.role
-            && !cx.core.storage.failed
-        {
-            following.keep_lineage(cx.core.zxids.proposed);
-            cx.steps.learner(|out| following.learner.on_truncated(cx.now.mono, out));
+    /// The learner goes on with the packets behind TRUNC.
+    pub fn finish_truncation(&mut self, cx: &mut Context<'_>) {
+        if !cx.core.storage.failed {
+            self.following.keep_lineage(cx.core.zxids.proposed);
+            cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));
         }
     }
 }

@@ -154,7 +154,8 @@ impl Membership {
     /// Writes the active list into `/zookeeper/config`, unless that has it or the next one. This is no transaction:
     /// nothing below `/zookeeper/` is in the digest.
     pub fn show_view(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
-        let (active, mut changes) = (&settings.view, Changes::new());
+        let active = &settings.view;
+        let mut changes = Changes::new();
         let text = active.to_text();
         if self.logged.is_some() || view_in_tree(core).is_some_and(|view| view.to_text() == text) {
             return changes;
@@ -182,7 +183,8 @@ impl Membership {
         cx: &mut Context<'_>,
     ) -> Result<View, ErrorCode> {
         let voters_min = settings.reconfig.as_ref().ok_or(ErrorCode::ReconfigDisabled)?.voters_min;
-        let (core, active) = (&mut *cx.core, &settings.view);
+        let core = &mut *cx.core;
+        let active = &settings.view;
         if self.views(settings).next.is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
@@ -218,7 +220,8 @@ impl Membership {
 // Guests and absent members.
 impl Membership {
     pub fn set_guests(&mut self, guests: Vec<ringkeeper_zab::Member>, now: Instant) {
-        (self.guests, self.invited_at) = (guests, now);
+        self.guests = guests;
+        self.invited_at = now;
     }
 
     /// Returns whether an invitation has ended just now.

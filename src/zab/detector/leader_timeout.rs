@@ -11,6 +11,8 @@ use std::collections::VecDeque;
 
 use ringkeeper_wire::base::{Instant, limits};
 
+use super::timers::{LATE_PINGS_TIMEOUT_MS, OWN_PAUSE_MS};
+
 /// The limit is the larger of these multiples of the median gap between pings and of the worst recent gap.
 const MEDIAN_GAP_FACTOR: u64 = 7;
 const WORST_GAP_FACTOR: u64 = 3;
@@ -21,12 +23,6 @@ const DECAY_DIVISOR: u64 = 512;
 /// How many gaps between pings are kept, and how many are needed for a median.
 const GAPS_MAX: usize = 9;
 const GAPS_MIN: usize = 2; // Of two, the longer counts: after a stall the first pings may come at once.
-
-/// Gaps between pings raise the limit no higher.
-const LIMIT_MAX_MS: u64 = 1_000;
-
-/// One step of the clock counts for at most this. A longer step is a pause of our own.
-const STEP_MAX_MS: u64 = 150;
 
 #[derive(Clone, Copy, Debug)]
 pub enum LeaderKind {
@@ -40,12 +36,14 @@ pub enum LeaderKind {
 pub struct LeaderTimeout {
     /// The lowest limit, which the owner chooses.
     pub least_ms: u64,
+    /// `syncLimit`: the highest limit.
     sync_ms: u64,
     /// The latest gaps between pings. Their median ignores both a stall and the burst of late pings behind it.
     gaps_us: VecDeque<u64>,
     /// The longest recent gap. It decays with each ping.
     worst_us: u64,
     last_ping: Option<Instant>,
+    /// The time up to which `silent_ms` is counted.
     last_check: Instant,
     silent_ms: u64,
 }
@@ -87,7 +85,7 @@ impl LeaderTimeout {
 
     /// How long the leader has been silent while this server was running. Call it about every 100 ms.
     pub fn silent_ms(&mut self, now: Instant) -> u64 {
-        self.silent_ms += now.millis_since(self.last_check).min(STEP_MAX_MS);
+        self.silent_ms += now.millis_since(self.last_check).min(OWN_PAUSE_MS);
         if now.millis_since(self.last_check) > 0 {
             self.last_check = now;
         }
@@ -98,19 +96,20 @@ impl LeaderTimeout {
         self.limit_from(self.least_ms, leader)
     }
 
+    /// As [`LeaderTimeout::limit_ms`], with another lowest limit.
     pub fn limit_from(&self, least_ms: u64, leader: LeaderKind) -> u64 {
         if let LeaderKind::PlainZab = leader {
             return self.sync_ms;
         }
         if self.gaps_us.len() < GAPS_MIN {
-            return LIMIT_MAX_MS.max(least_ms).min(self.sync_ms);
+            return LATE_PINGS_TIMEOUT_MS.max(least_ms).min(self.sync_ms);
         }
         let mut gaps: Vec<u64> = self.gaps_us.iter().copied().collect();
         gaps.sort_unstable();
         let median_ms = gaps[gaps.len() / 2] / 1000;
         (MEDIAN_GAP_FACTOR * median_ms)
             .max(WORST_GAP_FACTOR * self.worst_us / 1000)
-            .min(LIMIT_MAX_MS)
+            .min(LATE_PINGS_TIMEOUT_MS)
             .max(least_ms)
             .min(self.sync_ms)
     }
@@ -158,9 +157,9 @@ mod tests {
     #[test]
     fn our_own_pause_is_not_the_leaders_silence() {
         let mut timeout = after_pings(100);
-        assert_eq!(timeout.silent_ms(at(62_000)), STEP_MAX_MS);
+        assert_eq!(timeout.silent_ms(at(62_000)), OWN_PAUSE_MS);
         for n in 1..=5 {
-            assert_eq!(timeout.silent_ms(at(62_000 + n * 100)), STEP_MAX_MS + n * 100);
+            assert_eq!(timeout.silent_ms(at(62_000 + n * 100)), OWN_PAUSE_MS + n * 100);
         }
         timeout.on_received(at(62_600));
         assert_eq!(timeout.silent_ms(at(62_700)), 100);

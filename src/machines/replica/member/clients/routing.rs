@@ -1,0 +1,144 @@
+//! Passes the shards' mail, and other work on sessions, to the handler of the member's role.
+
+use bytes::Bytes;
+use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
+use ringkeeper_wire::base::{AuthIds, SessionId, Xid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::Forwarded;
+
+use super::hold::Queued;
+use super::requests::{Request, State};
+use super::sessions::disconnect;
+use super::shutdown::Shutdown;
+use crate::replica::Ending;
+use crate::replica::core::OrderedBy;
+use crate::replica::member::Member;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+
+impl Member {
+    /// Mail from a shard. While clients are held, every request that may need the leader waits, and so does
+    /// whatever must keep its order behind such a request.
+    pub(in super::super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
+        match mail {
+            ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }
+                if self.holds_requests(cx.now.mono) =>
+            {
+                self.clients.queued.push(Queued::Mail(mail))
+            }
+            ToReplica::Submit(submit) => self.on_submit(submit, cx),
+            ToReplica::Connect(connect) => self.on_connect(connect, cx),
+            ToReplica::Gone { origin, session } => {
+                self.clients.requests.push(Request::Closed(origin), State::Done);
+                self.clients.on_gone(session, origin, &self.role, cx.core);
+            }
+            ToReplica::Heard { shard, sessions, through } => {
+                self.clients.on_shard_touches(shard, sessions, through, &mut self.role, cx);
+                if let Some(mut handler) = self.follow_handler() {
+                    handler.request_lease_when_due(cx);
+                }
+            }
+            ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, cx),
+            ToReplica::TurnedAway(count) => self.diagnostics.on_turned_away(count),
+            ToReplica::Slow(requests) => {
+                let ordered_by = if self.role.leads() { OrderedBy::ThisServer } else { OrderedBy::Leader };
+                cx.core.telemetry.slow.record(requests, ordered_by, cx.now.mono);
+            }
+            ToReplica::Survey { origin, kind } => {
+                let gathered = cx.core.telemetry.on_survey(origin, kind, cx.out);
+                self.answer_survey(gathered, cx);
+            }
+            ToReplica::Surveyed { ticket, shard, report } => {
+                let gathered = cx.core.telemetry.on_surveyed(ticket, shard, *report);
+                self.answer_survey(gathered, cx);
+            }
+        }
+    }
+
+    /// A handshake. The shard has checked the password of a session that claims to exist.
+    fn on_connect(&mut self, connect: Connect, cx: &mut Context<'_>) {
+        let Connect { origin, session, timeout_ms, .. } = connect;
+        self.resume_reconfig_of(session, cx);
+        if cx.core.storage.failed {
+            return;
+        }
+        if self.clients.service() == Service::Nobody || self.clients.is_shutting_down() {
+            return disconnect(origin, &self.role, cx);
+        }
+        cx.core.telemetry.on_request();
+        if connect.last_zxid_seen > cx.core.zxids.committed {
+            // Rule C3. Not "proposed": what only runs ahead in memory must not be promised to anybody.
+            return cx.core.answer_now(origin, AnswerKind::Behind, cx.out);
+        }
+        if self.clients.service() == Service::ReadOnly {
+            return self.clients.connect_read_only(&connect, &self.role, &self.ensemble.settings, cx);
+        }
+        self.clients.leases.note_timeout(timeout_ms);
+        if let Some(mut handler) = self.follow_handler() {
+            handler.request_lease_when_due(cx);
+        }
+        self.clients.tell_opening_timeout(&connect, cx);
+        if self.clients.connect_locally(&connect, &self.role, &self.ensemble.settings, cx) {
+            return;
+        }
+        if let Some(mut handler) = self.lead_handler() {
+            handler.on_connect(&connect, cx);
+        } else if let Some(mut handler) = self.follow_handler() {
+            handler.on_connect(&connect, cx);
+        } else {
+            disconnect(origin, &self.role, cx);
+        }
+    }
+
+    pub(in super::super) fn expire_sessions(&mut self, cx: &mut Context<'_>) {
+        if let Some(following) = self.role.following() {
+            self.clients.expiry.vouch_for_lost_observers(following, cx);
+        }
+        // Clients that wait for a new epoch may have reconnected meanwhile.
+        if cx.core.storage.failed || self.holds_requests(cx.now.mono) {
+            return;
+        }
+        self.clients.expire_local_sessions(&self.role, cx);
+        if let Some(leader) = self.role.established_leader() {
+            self.clients.expiry.expire(&mut self.clients.leases.touches, leader, &self.ensemble.settings, cx);
+        }
+    }
+
+    /// The operator ends a session. A learner asks the leader as Apache's do for an expiry, and keeps no record of that.
+    pub(in super::super) fn end_session(&mut self, session: SessionId, by: &AuthIds, cx: &mut Context<'_>) -> Ending {
+        self.resume_reconfig_of(session, cx);
+        if !self.role.is_in_epoch() || self.epoch_change.is_planned() || self.clients.local().is_upgrading(session) {
+            return Ending::NotNow;
+        }
+        if self.clients.end_local(session, &self.role, cx) {
+            return Ending::Local;
+        }
+        let ending = cx.core.ending_of(session);
+        match (&ending, &mut self.role) {
+            (Ending::Begun { .. }, Role::Leading(leader)) => {
+                cx.core.end_session_for(session, Xid::default(), by, cx.now);
+                leader.note_expiry_of(session, cx.core.zxids.proposed);
+            }
+            (Ending::Begun { .. }, Role::Following(following)) => {
+                let op = OpCode::CloseSession.code();
+                let request = Forwarded { session, cxid: Xid::default(), op, body: Bytes::new() };
+                cx.steps.learner(|out| following.learner.forward(&request, by, out));
+            }
+            _ => {}
+        }
+        ending
+    }
+
+    /// Takes the next step of an orderly stop (`shutdown.rs`). Returns whether the server may stop now.
+    pub(in super::super) fn continue_shutdown(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.clients.is_shutting_down()
+            && self.role.orders()
+            && let Err(why) = self.epoch_change.ask_successor(None, self.role.established_leader(), cx)
+        {
+            tracing::info!(why = why.to_string(), "leadership is not handed over");
+        }
+        let is_transferring = self.epoch_change.is_under_way(cx.now.mono);
+        let shutdown = self.clients.shutdown.get_or_insert(Shutdown::Transferring { since: cx.now.mono });
+        shutdown.advance(is_transferring, &self.role, &self.ensemble.settings, cx)
+    }
+}

@@ -1,0 +1,89 @@
+//! What a member's data is worth in an election.
+
+use ringkeeper_wire::base::{Epoch, Zxid};
+use ringkeeper_wire::marks::mark;
+
+use super::epochs::EpochFiles;
+use super::voting::DataOrigin;
+use crate::replica::core::Core;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Role;
+use crate::replica::recovery::CheckedEpochs;
+use crate::replica::{EmptyDisk, EnsembleSettings, EpochFile};
+
+pub struct DataState {
+    pub epochs: EpochFiles,
+    /// The disk may be voted with: it is not damaged, nor truncated or lost in a way that only a leader can mend.
+    pub may_vote: bool,
+    /// The disk was empty at the start, and no epoch has been adopted since. See [`EmptyDisk::MayBeNew`].
+    is_newcomer: bool,
+    /// The zxid of the data at the start, if `backup restore --data-dir` has written it.
+    prepared: Option<Zxid>,
+}
+
+impl DataState {
+    pub fn at_start(
+        checked: &CheckedEpochs,
+        snapshot_count: usize,
+        prepared: Option<Zxid>,
+        settings: &EnsembleSettings,
+        core: &Core,
+    ) -> DataState {
+        let is_damaged = core.storage.is_damaged();
+        let is_empty = core.zxids.proposed == Zxid::ZERO && snapshot_count == 0;
+        let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
+        // With an epoch beside it, the lineage is known to be empty.
+        let is_newcomer = is_empty
+            && checked.current == 0
+            && settings.empty_disk == EmptyDisk::MayBeNew
+            && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
+        let mut epochs = EpochFiles::new(checked);
+        epochs.is_doubtful = is_damaged;
+        DataState { epochs, may_vote, is_newcomer, prepared }
+    }
+
+    /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.
+    pub fn has_lineage(&self) -> bool {
+        self.may_vote && !self.is_newcomer
+    }
+
+    /// Whether the data is still as it was prepared, and has been in no epoch (rule R1).
+    pub fn is_prepared(&self, core: &Core) -> bool {
+        self.prepared == Some(core.zxids.proposed)
+            && self.epochs.current() == Epoch::of(core.zxids.proposed)
+            && mark("prepared data votes only with its like")
+    }
+
+    pub fn origin(&self, core: &Core) -> DataOrigin {
+        if self.is_newcomer {
+            DataOrigin::EmptyDisk
+        } else if self.is_prepared(core) {
+            DataOrigin::Prepared
+        } else {
+            DataOrigin::Ensemble
+        }
+    }
+
+    /// The log ends in an epoch that is not current yet, so it may have to be truncated again. A snapshot of it would
+    /// sooner or later take the place of those before the truncation.
+    pub fn is_unadopted(&self, settings: &EnsembleSettings, core: &Core) -> bool {
+        settings.logs() && Epoch::of(core.zxids.proposed) > self.epochs.current()
+    }
+
+    /// The epoch that a snapshot may name: the newest one whose whole initial lineage this server has logged.
+    pub fn snapshot_epoch(&self, role: &Role) -> Epoch {
+        match role {
+            Role::Following(following) if following.learner.is_settling() => following.epoch(),
+            _ => self.epochs.current(),
+        }
+    }
+
+    pub fn on_epoch_written(&mut self, file: EpochFile, epoch: Epoch, cx: &mut Context<'_>) {
+        self.epochs.on_written(file, epoch);
+        if self.is_newcomer && file == EpochFile::Current && epoch > Epoch::ZERO {
+            // This disk must never look empty again, even if nobody writes anything in this epoch.
+            self.is_newcomer = false;
+            cx.core.disk().start_first_snapshot(epoch.0, cx.now, cx.out);
+        }
+    }
+}

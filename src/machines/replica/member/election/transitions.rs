@@ -1,0 +1,178 @@
+//! The life of a role: its beginning, its epoch, its ticks and its end.
+
+use ringkeeper_wire::base::{Epoch, LinkId, ServerId, limits};
+
+use super::LeaderChoice;
+use crate::replica::member::Member;
+use crate::replica::member::events::Context;
+use crate::replica::member::leader::dial_checks::DialChecks;
+use crate::replica::member::links::LinkKind;
+use crate::replica::member::role::{Departure, Role};
+use crate::replica::member::steps::LastStep;
+use crate::replica::member::write_path::on_quorum;
+use crate::replica::{Effects, PeerEffect};
+
+impl Member {
+    pub(super) fn take_role(&mut self, leader: ServerId, choice: LeaderChoice, cx: &mut Context<'_>) {
+        let early = self.links.early();
+        if leader != self.ensemble.settings.me {
+            for link in early {
+                self.close_link(link, cx.out);
+            }
+            return self.follow(leader, choice, cx);
+        }
+        self.lead(cx);
+        for link in early {
+            if let Some(LinkKind::Early { received, from, .. }) = self.links.remove(link) {
+                self.accept_learner(link, from, cx);
+                if let Some(mut master) = self.role.master() {
+                    master.on_bytes(link, &received, &mut self.clients, cx);
+                }
+            }
+        }
+    }
+
+    /// The epoch has begun for this server, so its elections were a success.
+    pub(in super::super) fn begin_epoch(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        self.epoch_change.end_plan();
+        self.ensemble.voting.on_epoch_begun(epoch);
+        self.ensemble.dialler.on_epoch_begun();
+        self.stalls.on_epoch_begun();
+        self.learner_sync.on_epoch_begun();
+        self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
+        self.clients.check_hold(epoch, &mut self.epoch_change, cx);
+
+        // Clients are shown the epoch's first zxid, as by Apache's leader, unless they have seen more of the epoch
+        // already. That zxid carries no transaction.
+        if epoch.begin() > cx.core.zxids.released {
+            cx.core.waiting.begin_epoch(epoch.begin());
+        }
+        cx.core.zxids.committed = cx.core.zxids.committed.max(epoch.begin());
+        self.ensemble.activate_through(cx.core.zxids.committed, None, self.role.following(), cx);
+        self.ensemble.membership.release_view(&self.ensemble.settings, cx);
+        cx.core.release(cx.out);
+    }
+
+    pub(in super::super) fn tick_role(&mut self, cx: &mut Context<'_>) {
+        // While a new lineage gets its name on disk, the journal writes nothing. A long queue is then no fault of the
+        // disk.
+        if cx.core.storage.journal.queued_batches() > limits::JOURNAL_BATCHES_MAX
+            && !cx.core.storage.lineage.is_publishing()
+        {
+            self.leave_role(
+                Departure::dropping_clients("this server's disk is too far behind: more waits for it than may"),
+                cx,
+            );
+        }
+        self.false_alarms.tick(self.role.orders(), cx.now.mono);
+        if self.role.is_in_epoch() {
+            self.clients.grants.tick(self.clients.leases.quorum_confirmed_at(), &self.clients.requests, cx);
+        }
+        self.clients.note_contacts(&self.role, &self.ensemble.settings.view, cx.now.mono);
+        if let Some(mut handler) = self.lead_handler() {
+            handler.tick_touches(cx);
+        }
+        if let Some(mut handler) = self.sync_handler() {
+            handler.drop_costly_learners(cx);
+        }
+        match &mut self.role {
+            Role::Leading(leader) => {
+                leader.set_timeout(self.false_alarms.timeout_ms());
+                cx.steps.leader(|out| leader.on_tick(cx.now.mono, out));
+                self.dial_checks.tick(leader, &mut self.ensemble, &mut self.links, cx);
+            }
+            Role::Following(_) => {
+                if let Err(departure) = self.tick_following(cx) {
+                    self.leave_role(departure, cx);
+                }
+            }
+            Role::Looking => self.ensemble.voting.ask_silent_voters(cx),
+            Role::Resting => {}
+        }
+    }
+
+    /// Gives the role up, if there is one, and begins the search for a leader.
+    #[cold]
+    pub(in super::super) fn leave_role(&mut self, departure: Departure, cx: &mut Context<'_>) {
+        if matches!(self.role, Role::Resting | Role::Looking) {
+            return;
+        }
+        if !departure.may_hold_clients {
+            self.clients.hold = None;
+        } else if let Some(hold) = &mut self.clients.hold {
+            hold.on_plan_failed(); // Rule H2: the same hold goes on.
+        } else {
+            let hold = self.take_hold(cx);
+            self.clients.hold = (!hold.is_over(cx.now.mono)).then_some(hold);
+            let was_serving_learner = !self.role.leads() && self.role.is_in_epoch();
+            if self.clients.hold.is_some() || was_serving_learner {
+                // The clients of other members may move during the election.
+                cx.core.sessions.table.forget_remote_owners();
+            }
+        }
+        let why = departure.why.as_str();
+        tracing::warn!(
+            code = "RK3101",
+            why,
+            state = self.state_name(),
+            "stopped leading or following; looking for a leader"
+        );
+        if self.ensemble.settings.observer {
+            // Observers wait a random time, so that they do not disturb the voters' election all at once.
+            let delay_ms = self.ensemble.dialler.random_delay_ms(self.ensemble.settings.observer_election_delay_ms);
+            self.ensemble.voting.pause_until(cx.now.mono.plus_ms(delay_ms));
+        }
+        self.ensemble.voting.pause_after_lost_role(cx.now.mono);
+        self.diagnostics.on_role_lost(why, cx.now);
+        self.end_role(cx);
+        if self.clients.hold.is_some() {
+            self.epoch_change.abandon();
+            self.clients.keep_requests(cx);
+        } else {
+            self.clients.disconnect_all(&mut self.epoch_change, cx);
+        }
+        cx.core.disk().give_up_publishing(cx.out);
+        self.look_when_at_rest(cx);
+    }
+
+    /// Ends the role and closes its links. Clients stay.
+    pub(in super::super) fn end_role(&mut self, cx: &mut Context<'_>) {
+        if let Some(learners) = self.role.learners() {
+            cx.steps.master(|out| learners.flush(out));
+        }
+        for step in cx.steps.end_role() {
+            match step {
+                LastStep::SendToLearner { link, bytes } => cx.out.peer.push(PeerEffect::Send { link, bytes }),
+                LastStep::SendToLeader { bytes } => {
+                    if let Some(following) = self.role.following() {
+                        following.connection.send(bytes, cx.out);
+                    }
+                }
+                LastStep::Commit { zxid, record } => on_quorum(zxid, record, &mut self.learner_sync, cx.core),
+            }
+        }
+        self.clients.note_contacts(&self.role, &self.ensemble.settings.view, cx.now.mono);
+        self.clients.leases.on_role_ended();
+        if let Role::Leading(leader) = std::mem::replace(&mut self.role, Role::Resting) {
+            self.learner_sync.set_uncommitted(leader.into_outstanding());
+        }
+        // These proposals have reached no follower, but they are in this server's journal.
+        for (zxid, record) in cx.core.proposals.unsent.drain(..) {
+            self.learner_sync.on_logged(zxid, record);
+        }
+        cx.core.writers.end(cx.core.zxids.proposed);
+        self.diagnostics.on_role_ended(cx.now.mono);
+        self.epoch_change.on_role_ended();
+        self.dial_checks = DialChecks::default();
+        self.ensemble.voting.resign();
+        for link in self.links.of_role() {
+            self.close_link(link, cx.out);
+        }
+    }
+
+    pub(in super::super) fn close_link(&mut self, link: LinkId, out: &mut Effects) {
+        self.learner_sync.forget_stretch(link, out);
+        self.links.remove(link);
+        out.peer.push(PeerEffect::Close { link });
+    }
+}

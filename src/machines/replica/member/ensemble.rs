@@ -1,0 +1,90 @@
+//! What a member knows of its ensemble. `reconfig/mod.rs` has the methods that change the list of servers, and
+//! `peers.rs` those on the other members' abilities.
+
+use ringkeeper_wire::base::{Instant, ServerId, limits};
+use ringkeeper_wire::codec::stamp::Identity;
+use ringkeeper_zab::sessions::Peers;
+use ringkeeper_zab::{Leader, Views};
+
+use super::election::voting::Voting;
+use super::events::Context;
+use super::learner::dialling::Dialler;
+use super::reconfig::membership::Membership;
+use crate::replica::{ApacheLimits, EnsembleSettings};
+
+pub struct Ensemble {
+    /// They include the active list of servers, which only [`Membership`] changes.
+    pub settings: EnsembleSettings,
+    pub tuning: Tuning,
+    pub membership: Membership,
+    pub voting: Voting,
+    pub dialler: Dialler,
+    pub peers: Peers,
+}
+
+/// Settings that Apache does not have.
+pub struct Tuning {
+    /// How long clients wait at most for an election. With 0 they are disconnected at once.
+    pub hold_ms: u64,
+    /// The longest packets that an Apache member takes, if they are shorter than ours.
+    pub apache_limits: Option<ApacheLimits>,
+    /// Followers with at least this round trip commit early (rule C5). `None`: none does.
+    pub early_commit_from_us: Option<u64>,
+    /// How much may wait for one link.
+    pub backlog_bytes_max: usize,
+}
+
+impl Tuning {
+    #[inline]
+    pub fn exceeds_apache_limit(&self, request: &[u8]) -> bool {
+        self.apache_limits.is_some_and(|apache| request.len() > apache.request_bytes)
+    }
+}
+
+impl Ensemble {
+    pub fn new(settings: EnsembleSettings, seed: u64, now: Instant) -> Ensemble {
+        Ensemble {
+            tuning: Tuning {
+                hold_ms: limits::ELECTION_HOLD_MS,
+                apache_limits: None,
+                early_commit_from_us: None,
+                backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
+            },
+            membership: Membership::default(),
+            voting: Voting::new(&settings, now),
+            dialler: Dialler::new(&settings, seed),
+            peers: Peers::default(),
+            settings,
+        }
+    }
+
+    pub fn views(&self) -> Views {
+        self.membership.views(&self.settings)
+    }
+
+    pub fn identity(&self) -> Option<Identity> {
+        self.voting.credentials.identity()
+    }
+
+    /// At each tick of a leader: the next step towards an agreed identity (`election/credentials.rs`).
+    pub fn agree_on_identity(&mut self, leader: &mut Leader) {
+        if let Some(next) = self.voting.credentials.next_identity(leader, self.settings.me, || self.views()) {
+            self.voting.change_identity(next, Some(leader.learners_mut()));
+        }
+    }
+
+    pub fn other_voters(&self) -> impl Iterator<Item = ServerId> {
+        self.settings.view.voters().filter(|voter| *voter != self.settings.me)
+    }
+
+    /// Asks the other voters whom they follow.
+    pub fn ask_voters(&mut self, cx: &mut Context<'_>) {
+        self.notify_voters(&self.voting.election().question(), cx);
+    }
+
+    pub fn notify_voters(&mut self, notification: &[u8], cx: &mut Context<'_>) {
+        for voter in self.settings.view.voters() {
+            self.voting.notify(voter, notification, &self.settings, cx);
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! A leader restores a backup for the whole ensemble.
+//!
+//! To Zab the backup is the last proposal of an epoch: it has the next zxid, and at first only the leader has it on
+//! disk. The leader then begins a planned epoch. No transactions lead to its lineage, so every learner is sent a
+//! snapshot. If another leader comes first, the backup is truncated like any proposal without a quorum.
+//!
+//! A backup with later zxids than the ensemble has waits for one more planned epoch, whose number is above them.
+
+use ringkeeper_state::mail::Service;
+use ringkeeper_wire::base::Epoch;
+
+use super::plan::EpochChange;
+use crate::replica::core::{Core, Restore};
+use crate::replica::member::Member;
+use crate::replica::member::events::Context;
+use crate::replica::member::learner::replacement::forget_lineage;
+use crate::replica::member::role::Role;
+
+/// A turn ends while a restore is under way. Notes how it has ended, if it has. Returns whether the epoch has to
+/// end for it.
+#[cold]
+pub fn review(role: &Role, epoch_change: &EpochChange, core: &mut Core) -> bool {
+    const UNKNOWN: &str = "The leader has lost its quorum. The next leader decides whether the ensemble has the old data \
+                               or the backup; send the snapshot to it again";
+    let keeps_leading = role.leads() || (epoch_change.is_planned() && !role.is_in_epoch());
+    let outcome = match core.restore {
+        Restore::Waiting(_) if keeps_leading => return role.orders(),
+        Restore::Waiting(_) => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
+        Restore::Writing if !role.leads() || !epoch_change.is_planned() => Err(UNKNOWN),
+        Restore::Spreading(zxid) if role.orders() => Ok(zxid),
+        Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),
+        _ => return false,
+    };
+    core.restore = Restore::Over(Some(outcome));
+    false
+}
+
+impl Member {
+    /// All that was ordered is committed, and `next` could begin. Returns the epoch to begin; `None` until the backup
+    /// is on disk.
+    pub(super) fn restore_before(&mut self, next: Epoch, cx: &mut Context<'_>) -> Option<Epoch> {
+        let last = cx.core.zxids.proposed;
+        match &cx.core.restore {
+            Restore::Waiting(state) if state.zxid > last => Some(next.max(Epoch::of(state.zxid).next())),
+            Restore::Waiting(_) => {
+                self.clients.serve(Service::Nobody, cx);
+                cx.core.release(cx.out);
+                self.clients.requests.forget_answered(cx.core);
+                cx.core.swap_for_backup(cx.out);
+                forget_lineage(&mut self.ensemble, &mut self.learner_sync, cx);
+                cx.core.storage.set_lineage_aside(cx.out);
+                cx.core.disk().publish(self.data.epochs.current().0, cx.now, cx.out);
+                None
+            }
+            Restore::Writing if !cx.core.storage.lineage.is_same() => None,
+            Restore::Writing => {
+                cx.core.restore = Restore::Spreading(last);
+                self.diagnostics.on_restored(cx.now);
+                Some(next)
+            }
+            Restore::Spreading(_) | Restore::Over(_) => Some(next),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The handlers. Each borrows the state of a role for one event, with the parts that it may touch.
+//!
+//! A member in another role has no such handler. The links and steps of a role end with it, so the event is dropped.
+
+use ringkeeper_zab::Leader;
+use ringkeeper_zab::detector::FalseAlarms;
+
+use super::Member;
+use super::clients::Clients;
+use super::ensemble::Ensemble;
+use super::leader::learner_sync::LearnerSync;
+use super::learner::following::Following;
+use super::role::Master;
+
+/// Orders requests on an established leader: `write_path.rs`, `leader/sessions.rs`, `reconfig/request.rs`.
+pub struct LeadHandler<'a> {
+    pub leader: &'a mut Leader,
+    pub ensemble: &'a mut Ensemble,
+    pub clients: &'a mut Clients,
+}
+
+/// Forwards a learner's requests, and applies what its leader sends: `write_path.rs`, and most of `learner/`.
+pub struct FollowHandler<'a> {
+    pub following: &'a mut Following,
+    pub ensemble: &'a mut Ensemble,
+    pub clients: &'a mut Clients,
+    pub learner_sync: &'a mut LearnerSync,
+}
+
+/// Watches a learner's link to its leader: `learner/liveness.rs`.
+pub struct LivenessHandler<'a> {
+    pub following: &'a mut Following,
+    pub ensemble: &'a mut Ensemble,
+    pub false_alarms: &'a mut FalseAlarms,
+}
+
+/// Brings the learners of a leader or observer master up to date: `leader/feeding.rs`.
+pub struct SyncHandler<'a> {
+    pub master: Master<'a>,
+    pub learner_sync: &'a mut LearnerSync,
+    pub ensemble: &'a Ensemble,
+}
+
+impl Member {
+    #[inline]
+    pub(super) fn lead_handler(&mut self) -> Option<LeadHandler<'_>> {
+        let Member { role, ensemble, clients, .. } = self;
+        Some(LeadHandler { leader: role.established_leader()?, ensemble, clients })
+    }
+
+    #[inline]
+    pub(super) fn follow_handler(&mut self) -> Option<FollowHandler<'_>> {
+        let Member { role, ensemble, clients, learner_sync, .. } = self;
+        Some(FollowHandler { following: role.following()?, ensemble, clients, learner_sync })
+    }
+
+    pub(super) fn liveness_handler(&mut self) -> Option<LivenessHandler<'_>> {
+        let Member { role, ensemble, false_alarms, .. } = self;
+        Some(LivenessHandler { following: role.following()?, ensemble, false_alarms })
+    }
+
+    pub(super) fn sync_handler(&mut self) -> Option<SyncHandler<'_>> {
+        let Member { role, ensemble, learner_sync, .. } = self;
+        Some(SyncHandler { master: role.master()?, learner_sync, ensemble })
+    }
+}

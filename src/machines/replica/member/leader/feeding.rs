@@ -1,0 +1,86 @@
+//! A learner gets what it lacks (`learner_sync.rs` chooses how), and from then on the live stream of transactions.
+
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+
+use super::learner_sync::send_snapshot;
+use crate::replica::StretchNews;
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::SyncHandler;
+use crate::replica::member::role::Master;
+
+impl SyncHandler<'_> {
+    /// Sends `server` everything behind `learner_last`, its last transaction.
+    pub fn synchronize(
+        &mut self,
+        link: LinkId,
+        server: ServerId,
+        learner_last: Zxid,
+        is_disk_stalled: bool,
+        cx: &mut Context<'_>,
+    ) {
+        tracing::info!(%server, zxid = %learner_last, "learner synchronizes");
+        if let Master::Leader(leader) = &self.master
+            && leader.is_established()
+            && leader.learners().holds_clients(link)
+        {
+            // The sessions of the learner's earlier links stay with that learner.
+            let homes = leader.learners().homes();
+            cx.core.sessions.table.unlink(|old_link| homes.get(&old_link).copied().filter(|home| *home == server));
+        }
+        assert!(!cx.steps.has_commits(), "what is committed by now must be in the lineage that is sent");
+        self.master.send_proposals(cx);
+        let catch_up = &self.ensemble.settings.catch_up;
+        let queued = self.learner_sync.begin(link, learner_last, catch_up, is_disk_stalled, &mut self.master, cx);
+        if let Some(through) = queued {
+            self.start_live_stream(link, through, cx);
+        }
+    }
+
+    pub fn on_stretch(&mut self, news: StretchNews, cx: &mut Context<'_>) {
+        if let Some(link) = self.learner_sync.on_stretch(news, self.master.learners(), cx) {
+            self.fall_back_to_snapshot(link, cx);
+        }
+    }
+
+    pub fn give_up_stretch(&mut self, link: LinkId, why: &str, cx: &mut Context<'_>) {
+        if let Some(link) = self.learner_sync.give_up_stretch(link, why, self.master.learners(), cx) {
+            self.fall_back_to_snapshot(link, cx);
+        }
+    }
+
+    /// The journal on disk does not give this learner what it lacks.
+    fn fall_back_to_snapshot(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        self.master.send_proposals(cx);
+        if let Some(through) = send_snapshot(link, &mut self.master, cx) {
+            self.start_live_stream(link, through, cx);
+        }
+    }
+
+    /// Everything up to `through` is queued for the learner. From here on it gets the live stream.
+    fn start_live_stream(&mut self, link: LinkId, through: Zxid, cx: &mut Context<'_>) {
+        let views = self.ensemble.views();
+        let credentials = &self.ensemble.voting.credentials;
+        match &mut self.master {
+            Master::Leader(leader) => {
+                let config = credentials.list_with_key(views.newest());
+                cx.steps.leader(|out| leader.follow(link, through, through, &config, out));
+            }
+            Master::OfObservers(master) => {
+                // An observer master passes on only what is committed.
+                let is_committed = views.newest().version <= through.0;
+                let config = credentials.list_with_key(if is_committed { views.newest() } else { &views.active });
+                cx.steps.master(|out| master.follow(link, through, &config, out));
+            }
+        }
+    }
+
+    /// No learner may take this server's memory (`zab/links.md`, "What a learner may cost").
+    pub fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
+        // A snapshot under way keeps the tree's old values alive. The reserve for those is as large as the tree's limit.
+        let (reserve, indexes) = cx.core.capacity.limit();
+        let old_trees_max = (reserve / cx.core.tree.weight(indexes).max(1)).max(1) as usize;
+        cx.steps.master(|out| {
+            self.master.learners().drop_costly(2 * self.ensemble.tuning.backlog_bytes_max, old_trees_max, out)
+        });
+    }
+}

@@ -1,0 +1,87 @@
+//! Sessions on the leader: handshakes, and the relays of touches that let a timeout run on across epochs.
+
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_state::mail::{AnswerKind, Connect};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{LinkId, SessionId};
+use ringkeeper_wire::codec::peer::Revalidated;
+use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::sessions::Ability;
+
+use super::answer_when_confirmed;
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::LeadHandler;
+use crate::replica::member::role::Master;
+
+impl LeadHandler<'_> {
+    /// A handshake of this leader's own client.
+    pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
+        let Connect { origin, session, timeout_ms, .. } = *connect;
+        if session == SessionId::NONE {
+            return cx.core.connect(connect, cx.now);
+        }
+        let lives = cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms);
+        if !lives {
+            // The session's end may not be committed yet. Or another leader has opened it.
+            return answer_when_confirmed(self.leader, origin, AnswerKind::Refused, cx);
+        }
+        // Rule O2. Also if the client was here before: it may have written under a successor of this leader.
+        if cx.core.sessions.client_of(session).is_none() || mark("a leader logs every reconnection") {
+            cx.core.log_move(session, cx.now);
+        }
+        self.share_handshake(session, timeout_ms, cx);
+        self.clients.moves.forget(session);
+        cx.core.grant(connect);
+        self.clients.grants.on_queued(origin, cx);
+    }
+
+    /// A learner asks whether the session that its client claims is alive.
+    pub fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+        let core = &mut *cx.core;
+        core.telemetry.metrics.count(Counter::RevalidateCount);
+        let valid = core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
+        if valid {
+            core.give_session(session, Owner::Learner(link));
+            core.log_move(session, cx.now);
+            self.share_handshake(session, timeout_ms, cx);
+        }
+        // Requests that the session sent through its former member are ordered before the move is confirmed.
+        Master::Leader(self.leader).send_proposals(cx);
+        let answer = Revalidated { session, valid }.packet();
+        // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
+        cx.steps.leader(|out| match valid {
+            true => self.leader.answer_when_committed(link, &answer, out),
+            false => self.leader.confirm(link, &answer, out),
+        });
+    }
+
+    /// Relays a handshake's touch ahead of the move's proposal. So a quorum has the touch when the move commits (rule L4).
+    fn share_handshake(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
+        self.clients.leases.touches.touch(session, timeout_ms, cx.now.mono);
+        self.relay_touches(cx);
+    }
+
+    /// Must come before each round of pings: a voter's answer then shows that it has the touches (rule E3).
+    pub fn tick_touches(&mut self, cx: &mut Context<'_>) {
+        let views = self.ensemble.views();
+        let quorum = ringkeeper_zab::sessions::Ensemble {
+            quorum_confirmed_at: self.leader.led(),
+            is_quorum: &|counts| views.has_quorum_of(counts),
+            all_share_touches: self.leader.learners().may_all_have(Ability::SharesTouches),
+            are_all_leased: !self.leader.is_mixed(),
+        };
+        let touches = &mut self.clients.leases.touches;
+        touches.sweep(&cx.core.sessions.table, cx.now.mono);
+        touches.advance(&quorum, &cx.core.sessions.table, cx.now.mono);
+        self.relay_touches(cx);
+        self.clients.leases.on_relayed(cx.now.mono);
+    }
+
+    fn relay_touches(&mut self, cx: &mut Context<'_>) {
+        let touches = &mut self.clients.leases.touches;
+        let has_sent = cx.steps.master(|out| self.leader.learners_mut().relay_touches(touches, cx.now.mono, out));
+        if has_sent {
+            self.leader.on_touches_relayed();
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! A learner watches its leader. This file feeds the failure detector (`zab/detector/`), sends its questions, and
+//! carries its verdict out. `zab/links.md` has the rules.
+
+use ringkeeper_wire::base::{Instant, ServerId};
+use ringkeeper_wire::codec::vote::Notification;
+use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::detector::{Cause, FalseAlarms, Probe, Situation, Verdict, timers, verdict};
+use ringkeeper_zab::sessions::Ability;
+
+use super::following::Following;
+use super::healing::heal_when_spared;
+use crate::replica::member::ensemble::Ensemble;
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::LivenessHandler;
+use crate::replica::member::role::Departure;
+
+impl LivenessHandler<'_> {
+    pub fn tick(&mut self, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let now = cx.now.mono;
+        let probe = self.next_probe(now);
+        let is_overdue = if self.following.is_live() {
+            self.following.learner.is_overdue(self.false_alarms.timeout_ms(), now)
+        } else {
+            probe == Probe::GiveUp && self.following.learner.is_transferring()
+        };
+        if is_overdue {
+            self.ask_voters(cx);
+            return self.carry_out_verdict(cx);
+        }
+        self.following.suspicion.end();
+        match probe {
+            Probe::Wait => heal_when_spared(self.following, self.ensemble, cx),
+            Probe::Ask => {
+                let question = self.ensemble.voting.election().question();
+                self.ensemble.voting.notify(self.following.leader(), &question, &self.ensemble.settings, cx);
+                Ok(())
+            }
+            Probe::GiveUp => Err(self.leave_silent_leader("the leader does not answer".to_owned(), cx)),
+        }
+    }
+
+    /// Rule S5: what to do about a leader that has not made this learner up to date yet.
+    fn next_probe(&mut self, now: Instant) -> Probe {
+        let LivenessHandler { following, ensemble, false_alarms } = self;
+        // Apache's leaders may pause to collect garbage, and would wait for this server until initLimit. Their kernel
+        // accepts a connection all the same.
+        let may_pause = ensemble.peers.has_met_plain_zab
+            && ensemble.leader_ability(&following.learner) == Ability::PlainZab
+            && !following.learner.is_dialling();
+        let needs_probe = if following.is_live() {
+            false
+        } else if may_pause {
+            following.learner.silent_ms(now) >= ensemble.settings.sync_ms()
+        } else {
+            // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
+            following.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE")
+                || following.learner.silent_ms(now) >= timers::PROBE_INTERVAL_MS
+        };
+        if !needs_probe {
+            following.probes.on_leader_alive();
+            return Probe::Wait;
+        }
+        let patience_ms = timers::probing_ms(false_alarms.configured_ms(), ensemble.voting.mesh().distance_ms())
+            + ensemble.dialler.failed_attempts() as u64 * timers::PROBE_INTERVAL_MS;
+        following.probes.on_leader_silent(patience_ms, now)
+    }
+
+    /// At each tick while the leader is overdue.
+    fn ask_voters(&mut self, cx: &mut Context<'_>) {
+        let leader = self.following.leader();
+        if self.following.suspicion.since().is_none() {
+            tracing::info!(%leader, "the leader is silent: asking the voters whether they still reach it");
+            self.ensemble.voting.begin_inquiry();
+        }
+        if self.following.suspicion.on_overdue(cx.now.mono) {
+            let election = self.ensemble.voting.election();
+            let question = if is_elector(self.following, self.ensemble) {
+                election.suspicion_of(leader)
+            } else {
+                election.question()
+            };
+            self.ensemble.notify_voters(&question, cx);
+        }
+        self.ensemble.voting.ask_silent_voters(cx);
+        self.ensemble.voting.redial_hanging(cx);
+    }
+
+    pub fn on_notification(
+        &mut self,
+        from: ServerId,
+        said: &Notification,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Departure> {
+        if !self.ensemble.voting.election().candidates().is_voter(from) {
+            return Ok(());
+        }
+        let situation = situation(self.following, self.ensemble, self.false_alarms);
+        self.following.suspicion.on_notification(from, said, &situation, cx.now.mono);
+        self.carry_out_verdict(cx)
+    }
+
+    fn carry_out_verdict(&mut self, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let situation = situation(self.following, self.ensemble, self.false_alarms);
+        match verdict(&self.following.suspicion, &situation, cx.now.mono) {
+            Verdict::Wait => Ok(()),
+            Verdict::DialAgain => {
+                if !situation.has_observer_master() {
+                    self.ensemble.voting.reappoint_leader();
+                }
+                Err(Departure::holding_clients("the connection to the leader is silent, though the network works"))
+            }
+            Verdict::Elect(Cause::EpochOver) => {
+                Err(Departure::holding_clients("the leader is silent, and its epoch is over"))
+            }
+            Verdict::Elect(Cause::Silence) => {
+                let why = format!("the leader said nothing for {} ms", self.following.learner.silent_ms(cx.now.mono));
+                Err(self.leave_silent_leader(why, cx))
+            }
+        }
+    }
+
+    pub fn leave_silent_leader(&mut self, why: String, cx: &mut Context<'_>) -> Departure {
+        let source = self.following.leader();
+        if self.following.is_live() {
+            self.false_alarms.on_leader_left(source, self.following.suspicion.since().unwrap_or(cx.now.mono));
+        }
+        if source == self.ensemble.voting.leader() {
+            self.ensemble.voting.on_leader_silent(cx);
+        }
+        Departure::holding_clients(why)
+    }
+
+    /// The link has closed (rule S4), or its dial has failed.
+    pub fn on_link_closed(&mut self, now: Instant) -> Result<(), Departure> {
+        let LivenessHandler { following, ensemble, .. } = self;
+        // An appointed leader closes without a word while it has not taken its own new role.
+        let was_early = following.connection.is_appointed() && !following.knows_epoch();
+        if !following.learner.is_dialling() && !was_early {
+            return Err(Departure::holding_clients("the connection to the leader is gone"));
+        }
+        // Apache opens its port some time after its election. Probes tell whether it still leads.
+        let mesh = ensemble.voting.mesh();
+        let source = following.leader();
+        let is_running = source == ensemble.voting.leader() && !mesh.has_lost(source) && !mesh.is_down(source);
+        if following.learner.is_dialling() && is_running && mark("a late leader is dialled on") {
+            following.connection.forget_attempts();
+        }
+        let tries_again = following.connection.on_dial_failed(now, ensemble.settings.timeouts.leader_connect_delay_ms);
+        if tries_again { Ok(()) } else { Err(Departure::holding_clients("the leader cannot be connected to")) }
+    }
+
+    /// `voter` is in an election. `has_better`: it votes for a better candidate than the one that was elected here.
+    pub fn on_voter_looks(&mut self, voter: ServerId, has_better: bool, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let following = &*self.following;
+        let is_awaited_leader = voter == following.leader() && !following.knows_epoch();
+        // A leader that begins a planned epoch does not vote. If it does, it has restarted.
+        let will_not_lead = has_better || following.connection.is_appointed();
+        if !(is_awaited_leader && will_not_lead) {
+            return Ok(());
+        }
+        if following.learner.is_dialling()
+            && following.probes.has_missed_one()
+            && mark("an elected server votes and answers no probe")
+        {
+            self.ensemble.voting.on_leader_silent(cx);
+        }
+        Err(Departure::holding_clients("the server that was elected does not lead: it is in an election"))
+    }
+}
+
+fn situation<'a>(following: &Following, ensemble: &'a Ensemble, false_alarms: &FalseAlarms) -> Situation<'a> {
+    let mesh = ensemble.voting.mesh();
+    Situation {
+        me: ensemble.settings.me,
+        view: &ensemble.settings.view,
+        has_oracle: ensemble.settings.election.has_oracle,
+        leader: ensemble.voting.leader(),
+        source: following.leader(),
+        epoch: following.epoch(),
+        is_up_to_date: following.is_live(),
+        is_elector: is_elector(following, ensemble),
+        can_rejoin: following.learner.leader_ability() >= Ability::TakesBack,
+        recovery_ms: timers::recovery_ms(mesh.distance_ms(), following.lease_requests.round_trip_ms),
+        leader_timeout_ms: false_alarms.timeout_ms(),
+        hold_ms: ensemble.tuning.hold_ms,
+    }
+}
+
+/// Whether an election may need this member's vote.
+fn is_elector(following: &Following, ensemble: &Ensemble) -> bool {
+    if ensemble.settings.observer {
+        // A new list of servers may have made it a voter.
+        ensemble.settings.reconfig.is_some() && following.is_live()
+    } else {
+        following.is_live() || ensemble.voting.election().has_vote()
+    }
+}

@@ -1,0 +1,143 @@
+//! The member's state is replaced: by the leader's snapshot, or by what its own disk has.
+//!
+//! After SNAP the new state is kept in memory alone until NEWLEADER; then it becomes a snapshot with a journal of its
+//! own, published by one rename (`core/lineage.rs`). A link that breaks before that leaves the disk as it was, and
+//! memory is read again from it (ZOOKEEPER-2872, 3642, 5094).
+
+use ringkeeper_wire::base::Epoch;
+
+use crate::replica::core::LineageState;
+use crate::replica::member::Member;
+use crate::replica::member::election::diagnostics::Diagnostics;
+use crate::replica::member::ensemble::Ensemble;
+use crate::replica::member::epoch_change::plan::EpochChange;
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::FollowHandler;
+use crate::replica::member::leader::learner_sync::LearnerSync;
+use crate::replica::member::role::{Departure, Role};
+use crate::replica::{EpochFile, Reload, ReloadResult};
+
+const REPLACED: &str = "this server's data is replaced";
+
+impl FollowHandler<'_> {
+    pub fn on_snapshot_bytes(
+        &mut self,
+        bytes: &[u8],
+        epoch_change: &mut EpochChange,
+        diagnostics: &mut Diagnostics,
+        cx: &mut Context<'_>,
+    ) -> Result<(), Departure> {
+        let (loaded, used) = match self.following.sync.read_snapshot(bytes, cx.now.wall) {
+            Ok(Some(whole)) => whole,
+            Ok(None) => return Ok(()),
+            Err(what) => return Err(Departure::dropping_clients(format!("the leader's snapshot is bad: {what}"))),
+        };
+        tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
+        let voting = &self.ensemble.voting;
+        diagnostics.on_snapshot(voting.leader(), cx.now);
+        self.following.sync.compare(
+            &loaded,
+            voting.dispute_with(voting.leader()),
+            voting.credentials.is_agreed(),
+            cx.core,
+        );
+        cx.core.replace(loaded.into(), cx.out);
+        self.clients.give_up_hold(REPLACED, epoch_change, cx);
+        forget_lineage(self.ensemble, self.learner_sync, cx);
+        cx.steps.learner(|out| self.following.learner.on_streamed(&bytes[used..], cx.now.mono, out));
+        Ok(())
+    }
+}
+
+impl Member {
+    /// Goes on with a state that was read from the disk. The role that has asked for it may be over, but no other has
+    /// begun.
+    pub(in super::super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
+        match what {
+            Reload::All => match state {
+                Ok(state) => {
+                    cx.core.restore(state, cx.out);
+                    self.on_lineage_replaced(cx);
+                }
+                // The disk was readable at the start, and only this process writes to it.
+                Err(what) => cx.core.disk().on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
+            },
+            // A marker is on its way to disk. The disk is read again when it has landed.
+            Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
+            Reload::Below(_) => match state {
+                Ok(state) => {
+                    cx.core.replace(state, cx.out);
+                    self.on_lineage_replaced(cx);
+                    cx.core.disk().publish_continuation(self.data.snapshot_epoch(&self.role).0, cx.now, cx.out);
+                }
+                Err(what) => {
+                    tracing::error!(
+                        code = "RK3203",
+                        %what,
+                        "cannot restore the state before an unfinished synchronization; requesting a snapshot"
+                    );
+                    cx.core.storage.lineage = LineageState::Same;
+                    self.data.may_vote = false;
+                }
+            },
+            Reload::Through(_) => match state {
+                Ok(state) => {
+                    cx.core.replace(state, cx.out);
+                    self.on_lineage_replaced(cx);
+                    if let Some(mut handler) = self.follow_handler() {
+                        handler.truncate_journal(cx);
+                    }
+                }
+                Err(why) => {
+                    // Not a zxid of ours: only a snapshot can bring the lineages together (spec: quorum 25, T-9,
+                    // D-11).
+                    tracing::error!(
+                        code = "RK3203",
+                        %why,
+                        "cannot truncate the journal at the leader's zxid; requesting a snapshot"
+                    );
+                    cx.core.storage.lineage = LineageState::Apart;
+                    // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
+                    // election: that one may have no quorum without it.
+                    if let Role::Following(_) = self.role {
+                        self.ensemble.dialler.ask_for_snapshot();
+                        self.ensemble.voting.reappoint_leader();
+                    }
+                    self.leave_role(
+                        Departure::dropping_clients("TRUNC to a zxid that is not in this server's journal"),
+                        cx,
+                    );
+                }
+            },
+        }
+    }
+
+    fn on_lineage_replaced(&mut self, cx: &mut Context<'_>) {
+        self.clients.give_up_hold(REPLACED, &mut self.epoch_change, cx);
+        forget_lineage(&mut self.ensemble, &mut self.learner_sync, cx);
+    }
+
+    /// The new lineage is on disk under its final name. With it, `epoch` is the current one.
+    pub(in super::super) fn on_published(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
+        self.data.may_vote = true;
+        let Role::Following(following) = &mut self.role else {
+            if epoch > self.data.epochs.current() || self.data.epochs.is_doubtful {
+                // The snapshot has made the epoch current, so the epoch file has to follow.
+                self.data.epochs.write(EpochFile::Current, epoch, cx.out);
+            }
+            return self.look_when_at_rest(cx); // The leader is gone meanwhile.
+        };
+        following.sync.on_published();
+        let durable = cx.core.storage.durable().expect("a batch of it has just landed");
+        cx.steps.learner(|out| following.learner.on_settled(&durable, cx.now.mono, out));
+    }
+}
+
+/// The core has another state: the member and the shards go on from it.
+pub fn forget_lineage(ensemble: &mut Ensemble, learner_sync: &mut LearnerSync, cx: &mut Context<'_>) {
+    ensemble.voting.on_tree_replaced();
+    cx.core.tree.checkpoint(cx.core.zxids.proposed);
+    ensemble.read_view(cx.core, cx.now, cx.out);
+    learner_sync.restart(cx.core.zxids.proposed);
+    cx.core.reset_shards(cx.out);
+}

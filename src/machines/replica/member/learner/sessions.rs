@@ -1,0 +1,167 @@
+//! Sessions on a learner: their beginning, moves and end as the leader logs them, and the lease on which they are served.
+
+use ringkeeper_state::mail::{Answer, AnswerKind, Connect};
+use ringkeeper_state::session::Owner;
+use ringkeeper_wire::base::{LinkId, Origin, SessionId, Zxid};
+use ringkeeper_wire::codec::peer::Revalidated;
+use ringkeeper_wire::codec::stamp::Stamp;
+use ringkeeper_wire::codec::txn::TxnHeader;
+use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::ObserverMaster;
+use ringkeeper_zab::sessions::Ability;
+
+use super::forwarding::creation;
+use crate::replica::core::Core;
+use crate::replica::member::clients::requests::{Handshake, Requester, State};
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::FollowHandler;
+use crate::replica::member::role::Departure;
+use crate::replica::member::writers;
+
+impl FollowHandler<'_> {
+    /// A createSession has come. `answer` is for its client, if that is connected here.
+    pub fn on_session_opened(
+        &mut self,
+        header: &TxnHeader,
+        timeout_ms: i32,
+        answer: Option<&Answer>,
+        cx: &mut Context<'_>,
+    ) {
+        let session = header.session;
+        let core = &mut *cx.core;
+        // The id may also be one that this server gave before its disk was lost.
+        if self.following.is_live() {
+            core.sessions.ids.note_new(session);
+        } else {
+            core.sessions.ids.note(session);
+        }
+        core.note_session_before(header.zxid, session);
+        core.sessions.table.open(session, timeout_ms, core.sessions.clock.at(cx.now.mono));
+        if let Some(answer) = answer {
+            core.sessions.table.set_owner(session, Some(Owner::Conn(answer.to)));
+        }
+        if let Some(observer) = self.following.take_opening(session) {
+            core.sessions.table.set_owner(session, Some(Owner::Learner(observer)));
+        }
+    }
+
+    /// A closeSession has come. Returns the hang-up for the session's connection, if that is here.
+    pub fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
+        let session = header.session;
+        core.note_session_before(header.zxid, session);
+        let connection = core.sessions.table.close(session).and_then(Owner::conn);
+        self.clients.requests.forget_writes(session);
+        self.clients.moves.forget(session);
+        if let Some(ended) = &mut core.sessions.ended {
+            ended.note(session);
+        }
+        connection.map(hang_up)
+    }
+
+    /// A move has come (rule O2). Returns the hang-up for the session's old connection, if that is here: the
+    /// transactions that follow are those of the new connection, which may use the same xids.
+    pub fn on_session_moved(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
+        self.clients.requests.for_handshakes(header.session, |handshake| {
+            handshake.move_count = handshake.move_count.saturating_add(1);
+            handshake.last_move = header.zxid;
+        });
+        let connection = self.clients.moves.on_moved(header.session, core)?;
+        // Apache's observer master confirms a move before it passes the move on: there the connection may be the new one.
+        let is_old = self.following.learner.leader_ability() >= Ability::LogsMoves;
+        is_old.then(|| hang_up(connection))
+    }
+
+    /// Only the leader opens global sessions, and confirms old ones.
+    pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
+        let request = match connect.session {
+            SessionId::NONE => creation(cx.core.sessions.new_id(), connect.timeout_ms, connect.origin),
+            session => Requester::Client(connect.origin).handshake(session, connect.timeout_ms),
+        };
+        self.send(request, cx);
+    }
+
+    /// The leader has said whether a session is alive.
+    pub fn on_revalidated(&mut self, answer: Revalidated, cx: &mut Context<'_>) {
+        let Revalidated { session, valid } = answer;
+        let Some(handshake) = self.clients.requests.take_handshake(session, State::Sent) else { return };
+        let Handshake { requester, timeout_ms, move_count, last_move, .. } = handshake;
+        // A leader before 0.4 names no move. Then the last of several may be another member's.
+        let is_newest =
+            move_count == 1 || self.following.learner.is_own_move(last_move) && mark("an answer names its move");
+        let core = &mut *cx.core;
+        let is_known_here = core.sessions.table.contains(session);
+        match (requester, valid, is_known_here) {
+            (Requester::Client(origin), true, true) => {
+                core.give_session(session, Owner::Conn(origin));
+                core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
+                // Rule O4. Apache's leader logs no move, so any proposal may be a write of the session.
+                let awaited = if last_move == Zxid::ZERO { core.zxids.proposed } else { last_move };
+                if awaited > core.zxids.committed {
+                    core.answer(origin, AnswerKind::Granted { session, timeout_ms });
+                    self.clients.grants.on_queued(origin, cx);
+                } else {
+                    core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
+                }
+                self.clients.moves.on_granted(session, is_newest);
+            }
+            // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
+            (Requester::Client(origin), false, false) => core.answer(origin, AnswerKind::Refused),
+            // The session's beginning or end has not reached this server yet. The client asks again.
+            (Requester::Client(origin), ..) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
+            (Requester::Observer(link), ..) => {
+                if valid {
+                    // If the session was on a connection of this server before, that connection ends: the leader cannot
+                    // tell this server's clients from its observers' clients.
+                    core.give_session(session, Owner::Learner(link));
+                    self.following.touch([(session, timeout_ms)]);
+                }
+                if let Some(master) = self.following.master() {
+                    cx.steps.master(|out| master.learners_mut().revalidated(link, &answer, out));
+                }
+            }
+        }
+    }
+}
+
+// The lease; see `clients/leases.rs`.
+impl FollowHandler<'_> {
+    pub fn request_lease_when_due(&mut self, cx: &mut Context<'_>) {
+        if self.clients.leases.is_request_due(self.following, cx.now.mono) {
+            self.request_lease(None, cx);
+        }
+    }
+
+    /// `observer`: the one on whose behalf this server asks.
+    pub fn request_lease(&mut self, observer: Option<LinkId>, cx: &mut Context<'_>) {
+        self.clients.leases.request(observer, self.ensemble.identity(), self.following, &self.ensemble.settings, cx);
+    }
+
+    /// The leader has answered the oldest request for a lease, and has named its identity.
+    pub fn on_lease_granted(&mut self, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let FollowHandler { following, ensemble, clients, .. } = self;
+        let terms = following.learner.terms();
+        let identity = terms.and_then(|terms| terms.identity);
+        if Stamp::of(identity).foreign_to(ensemble.identity()).is_some() {
+            return Err(Departure::dropping_clients("the leader has the data of another ensemble"));
+        }
+        if let Some(identity) = identity
+            && !ensemble.voting.credentials.is_agreed()
+        {
+            ensemble.voting.change_identity(identity, following.master().map(ObserverMaster::learners_mut));
+        }
+        clients.leases.on_granted(following, ensemble.voting.leader(), clients.service(), &ensemble.settings, cx);
+        writers::ask_for_notes(&mut following.learner, cx);
+        ensemble.peers.on_lease(terms, ensemble.settings.view.voters());
+        ensemble.peers.note(following.leader(), following.learner.leader_ability());
+        if !following.has_lease {
+            following.has_lease = true;
+            clients.barriers.forward_again(following, &mut clients.requests, cx);
+        }
+        clients.set_keeper_writes(terms.is_some_and(|terms| terms.has_keeper_writes), cx);
+        Ok(())
+    }
+}
+
+fn hang_up(to: Origin) -> Answer {
+    Answer { to, kind: AnswerKind::Hangup }
+}

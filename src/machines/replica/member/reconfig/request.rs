@@ -1,0 +1,132 @@
+//! A client's `reconfig`, on the leader. If the new list has no quorum without its guests, the request is *parked*
+//! until they follow.
+
+use std::sync::Arc;
+
+use ringkeeper_state::mail::Submit;
+use ringkeeper_state::prep::Prep;
+use ringkeeper_wire::base::{Epoch, ErrorCode, Origin, SessionId};
+use ringkeeper_wire::codec::request::ReconfigRequest;
+use ringkeeper_wire::codec::{Reader, request};
+use ringkeeper_zab::View;
+
+use super::membership::{ParkedReconfig, guests_of};
+use crate::replica::member::Member;
+use crate::replica::member::events::Context;
+use crate::replica::member::handlers::LeadHandler;
+use crate::replica::member::role::Role;
+
+impl LeadHandler<'_> {
+    pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) {
+        if let Some(without_quorum) = self.propose_reconfig(submit, request, cx)
+            && !self.invite(submit, without_quorum, cx)
+        {
+            cx.core.refuse(submit, ErrorCode::NewConfigNoQuorum, cx.now);
+        }
+    }
+
+    /// Orders or refuses the request. The order of the checks is Apache's (parity OPE-18).
+    ///
+    /// Returns the list that it asks for, and leaves it unanswered, if nothing is missing but a quorum of that list.
+    fn propose_reconfig(
+        &mut self,
+        submit: &Submit,
+        request: &ReconfigRequest<'_>,
+        cx: &mut Context<'_>,
+    ) -> Option<View> {
+        let next = self.ensemble.membership.requested_view(
+            submit,
+            request,
+            &self.ensemble.voting,
+            &self.ensemble.settings,
+            cx,
+        );
+        let core = &mut cx.core;
+        let next = next.map_err(|code| core.refuse(submit, code, cx.now)).ok()?;
+        let prep = Prep { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
+        let txn = match (prep.reconfig(next.to_text()), self.leader.has_quorum_in(&next)) {
+            (Ok(_), false) => return Some(next),
+            (Err(_), false) => Err(ErrorCode::NewConfigNoQuorum),
+            (txn, true) => txn.and_then(|txn| core.admit(txn.clone()).map(|_| txn).ok_or(ErrorCode::MarshallingError)),
+        };
+        match txn {
+            Ok(txn) => {
+                core.propose_one(submit, txn, cx.now);
+                self.ensemble.on_view_logged(None, cx);
+                self.leader.propose_view(Arc::new(next));
+            }
+            Err(code) => core.refuse(submit, code, cx.now),
+        }
+        None
+    }
+
+    /// A valid `reconfig` has no quorum in `next`. Invites the guests, if any. Returns whether the request waits for
+    /// them.
+    fn invite(&mut self, submit: &Submit, next: View, cx: &mut Context<'_>) -> bool {
+        let guests = guests_of(&next, &self.ensemble.settings.view);
+        if guests.is_empty() {
+            return false;
+        }
+        let invitation = self.ensemble.voting.election().word(&guests);
+        self.ensemble.notify_voters(&invitation, cx);
+        self.ensemble.admit_guests(guests, cx);
+        self.ensemble.membership.park(submit, next, Epoch(self.leader.epoch()), cx)
+    }
+
+    /// Orders or refuses a request that was parked.
+    fn unpark(&mut self, parked: ParkedReconfig, is_epoch_ending: bool, cx: &mut Context<'_>) {
+        let submit = parked.submit;
+        if parked.epoch != Epoch(self.leader.epoch()) || cx.core.storage.failed {
+            return; // Its client was disconnected.
+        }
+        let sessions = &cx.core.sessions.table;
+        if !sessions.contains(submit.session) || sessions.is_closing(submit.session) {
+            // A learner waits for one transaction for each request.
+            if submit.origin == Origin::ELSEWHERE {
+                cx.core.refuse(&submit, ErrorCode::SessionExpired, cx.now);
+            }
+            return;
+        }
+        // The list may have changed meanwhile, so the request is validated anew, also when it is too late to order it.
+        let code = match request::Request::decode(submit.op, Reader::new(&submit.body)) {
+            Ok(request::Request::Reconfig(request)) if is_epoch_ending => self
+                .ensemble
+                .membership
+                .requested_view(&submit, &request, &self.ensemble.voting, &self.ensemble.settings, cx)
+                .err(),
+            Ok(request::Request::Reconfig(request)) if self.propose_reconfig(&submit, &request, cx).is_none() => return,
+            _ => None,
+        };
+        cx.core.refuse(&submit, code.unwrap_or(ErrorCode::NewConfigNoQuorum), cx.now);
+    }
+}
+
+impl Member {
+    /// Orders the `reconfig` that waits, once its guests follow or it can wait no longer.
+    pub(in super::super) fn resume_reconfig_when_due(&mut self, cx: &mut Context<'_>) {
+        let Some(parked) = self.ensemble.membership.parked() else { return };
+        let lacks_quorum = matches!(&self.role, Role::Leading(leader) if !leader.has_quorum_in(&parked.next));
+        if !lacks_quorum || cx.now.mono >= parked.until || self.epoch_change.is_epoch_ending(cx.core) {
+            self.resume_reconfig(cx);
+        }
+    }
+
+    /// Orders the `reconfig` that waits if it is this session's, so that nothing of the session overtakes it.
+    #[inline]
+    pub(in super::super) fn resume_reconfig_of(&mut self, session: SessionId, cx: &mut Context<'_>) {
+        if self.ensemble.membership.parked().is_some_and(|parked| parked.submit.session == session) {
+            self.resume_reconfig(cx);
+        }
+    }
+
+    #[cold]
+    fn resume_reconfig(&mut self, cx: &mut Context<'_>) {
+        let is_epoch_ending = self.epoch_change.is_epoch_ending(cx.core);
+        // A server that leads no more has disconnected the request's client.
+        if let Some(parked) = self.ensemble.membership.take_parked()
+            && let Some(mut handler) = self.lead_handler()
+        {
+            handler.unpark(parked, is_epoch_ending, cx);
+        }
+    }
+}

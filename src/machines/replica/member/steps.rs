@@ -1,0 +1,141 @@
+//! The queue of the protocol machines' effects. `events.rs` carries them out.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use ringkeeper_state::tree::{PREFETCHED, Tree};
+use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::codec::{request, txn};
+use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
+
+/// An effect of a protocol machine that has not been carried out yet.
+#[derive(Debug)]
+pub enum Step {
+    Mesh(MeshEffect),
+    Election(ElectionEffect),
+    Leader(LeaderEffect),
+    Learner(LearnerEffect),
+    /// From the machine that has the learners: the leader, or the observer master.
+    Master(MasterEffect),
+    /// Count the learners' acknowledgements; see [`Leader::commit`](ringkeeper_zab::Leader::commit).
+    CountAcks,
+}
+
+impl Step {
+    /// The znode that the step will probably look up.
+    fn path(&self) -> Option<&[u8]> {
+        match self {
+            Step::Learner(LearnerEffect::Proposal { record, .. } | LearnerEffect::Inform { record, .. }) => {
+                txn::first_path(record)
+            }
+            Step::Leader(LeaderEffect::Learner(MasterEffect::Request { request, .. })) => {
+                request::first_path(&request.body)
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether the step means nothing once the present role is over.
+    fn is_of_role(&self) -> bool {
+        !matches!(self, Step::Mesh(_) | Step::Election(_))
+    }
+}
+
+/// A step of a role that is carried out even though the role has ended.
+pub enum LastStep {
+    SendToLearner { link: LinkId, bytes: Bytes },
+    SendToLeader { bytes: Bytes },
+    Commit { zxid: Zxid, record: Bytes },
+}
+
+/// The step queue between two events, when it is empty. `None` while an event is handled.
+pub struct IdleSteps(pub Option<Box<Steps>>);
+
+impl Default for IdleSteps {
+    fn default() -> IdleSteps {
+        let steps =
+            Steps { queue: VecDeque::new(), prefetched: 0, leader_effects: Vec::new(), learner_effects: Vec::new() };
+        IdleSteps(Some(Box::new(steps)))
+    }
+}
+
+/// A queue of so many steps comes from several writes, so prefetching pays.
+const PREFETCH_STEPS_MIN: usize = 8;
+
+/// First in, first out: a step that follows from another one comes behind everything that was queued before it.
+pub struct Steps {
+    queue: VecDeque<Step>,
+    /// For so many of the next steps the znodes have been prefetched.
+    prefetched: usize,
+    /// Buffers, empty between two calls, kept for their capacity.
+    leader_effects: Vec<LeaderEffect>,
+    learner_effects: Vec<LearnerEffect>,
+}
+
+impl Steps {
+    /// Calls the leader's machine, and queues its effects. The next four do the same for the other machines.
+    pub fn leader<R>(&mut self, call: impl FnOnce(&mut Vec<LeaderEffect>) -> R) -> R {
+        let result = call(&mut self.leader_effects);
+        self.queue.extend(self.leader_effects.drain(..).map(Step::Leader));
+        result
+    }
+
+    pub fn learner<R>(&mut self, call: impl FnOnce(&mut Vec<LearnerEffect>) -> R) -> R {
+        let result = call(&mut self.learner_effects);
+        self.queue.extend(self.learner_effects.drain(..).map(Step::Learner));
+        result
+    }
+
+    pub fn master<R>(&mut self, call: impl FnOnce(&mut Vec<MasterEffect>) -> R) -> R {
+        self.collect(call, Step::Master)
+    }
+
+    pub fn mesh<R>(&mut self, call: impl FnOnce(&mut Vec<MeshEffect>) -> R) -> R {
+        self.collect(call, Step::Mesh)
+    }
+
+    pub fn election<R>(&mut self, call: impl FnOnce(&mut Vec<ElectionEffect>) -> R) -> R {
+        self.collect(call, Step::Election)
+    }
+
+    fn collect<E, R>(&mut self, call: impl FnOnce(&mut Vec<E>) -> R, step: impl Fn(E) -> Step) -> R {
+        let mut effects = Vec::new();
+        let result = call(&mut effects);
+        self.queue.extend(effects.into_iter().map(step));
+        result
+    }
+
+    pub fn count_acks(&mut self) {
+        self.queue.push_back(Step::CountAcks);
+    }
+
+    /// Takes out the steps of the role that ends. Bytes for its links still leave, and commits are still carried out:
+    /// returns those, oldest first. Its other steps are dropped.
+    pub fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
+        let (of_role, others): (VecDeque<Step>, _) = self.queue.drain(..).partition(Step::is_of_role);
+        self.queue = others;
+        of_role.into_iter().filter_map(|step| match step {
+            Step::Leader(LeaderEffect::Learner(MasterEffect::Send { link, bytes }))
+            | Step::Master(MasterEffect::Send { link, bytes }) => Some(LastStep::SendToLearner { link, bytes }),
+            Step::Learner(LearnerEffect::Send { bytes }) => Some(LastStep::SendToLeader { bytes }),
+            Step::Leader(LeaderEffect::Commit { zxid, record }) => Some(LastStep::Commit { zxid, record }),
+            _ => None,
+        })
+    }
+
+    /// Whether a commit is among the steps.
+    pub fn has_commits(&self) -> bool {
+        self.queue.iter().any(|step| matches!(step, Step::Leader(LeaderEffect::Commit { .. })))
+    }
+
+    /// The next step. The znodes of a long queue's steps are fetched from `tree` together.
+    #[inline]
+    pub fn pop(&mut self, tree: &Tree) -> Option<Step> {
+        if self.prefetched == 0 && self.queue.len() >= PREFETCH_STEPS_MIN {
+            self.prefetched = self.queue.len().min(PREFETCHED);
+            tree.prefetch(self.queue.range(..self.prefetched).filter_map(Step::path));
+        }
+        self.prefetched = self.prefetched.saturating_sub(1);
+        self.queue.pop_front()
+    }
+}

@@ -1,0 +1,45 @@
+//! Rule S5. Until a learner is up to date, its leader may be silent for long: it waits for its disk, or for other
+//! learners. So the learner *probes* the leader: it asks on the election port whether that server still leads.
+
+use ringkeeper_wire::base::Instant;
+
+use super::timers::PROBE_INTERVAL_MS;
+
+/// The probes of one link. They are counted, not timed, so that a pause of this server is not held against the leader.
+#[derive(Debug, Default)]
+pub struct Probes {
+    unanswered: u64,
+    next_at: Instant,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Probe {
+    Wait,
+    Ask,
+    GiveUp,
+}
+
+impl Probes {
+    pub fn on_leader_alive(&mut self) {
+        self.unanswered = 0;
+    }
+
+    /// At each tick while the leader is silent. Gives up after `patience_ms` without an answer.
+    pub fn on_leader_silent(&mut self, patience_ms: u64, now: Instant) -> Probe {
+        if now < self.next_at {
+            return Probe::Wait;
+        }
+        // The leader was silent for one interval before the first probe.
+        if self.unanswered + 1 >= patience_ms / PROBE_INTERVAL_MS {
+            return Probe::GiveUp;
+        }
+        self.unanswered += 1;
+        self.next_at = now.plus_ms(PROBE_INTERVAL_MS);
+        Probe::Ask
+    }
+
+    /// Whether the leader has had time for a probe, and has not answered it.
+    pub fn has_missed_one(&self) -> bool {
+        self.unanswered > 1
+    }
+}

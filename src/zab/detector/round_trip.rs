@@ -1,0 +1,59 @@
+//! The estimate of the round trip to one peer, from the time that dials and answers take.
+
+use ringkeeper_wire::marks::mark;
+
+use super::timers::{OWN_PAUSE_MS, PING_MS, SYN_RETRY_MS};
+
+/// A dial takes one round trip for TCP, and one for TLS.
+const ROUND_TRIPS_PER_DIAL: u64 = 2;
+
+/// A slower answer moves [`RoundTrip::recent_us`] by this fraction of the difference.
+const RISE_DIVISOR: u64 = 16;
+
+#[derive(Debug, Default)]
+pub struct RoundTrip {
+    /// The shortest sample: the path without any queue.
+    shortest_us: Option<u64>,
+    /// There has been more than one sample.
+    is_confirmed: bool,
+    /// The path with its queues. It rises slowly and falls at once, so that a busy moment does not look like distance.
+    recent_us: Option<u64>,
+}
+
+impl RoundTrip {
+    pub fn on_dial(&mut self, took_ms: u64) {
+        // By the clock of this process, the kernel's second may be a little shorter.
+        let has_lost_syn =
+            took_ms >= SYN_RETRY_MS || took_ms >= SYN_RETRY_MS - PING_MS && mark("an early second SYN is no distance");
+        if !has_lost_syn {
+            self.add_sample(took_ms * 1000 / ROUND_TRIPS_PER_DIAL);
+        }
+    }
+
+    pub fn on_answer(&mut self, took_us: u64) {
+        self.recent_us = Some(match self.recent_us {
+            Some(recent_us) if recent_us < took_us => recent_us + (took_us - recent_us) / RISE_DIVISOR,
+            _ => took_us,
+        });
+    }
+
+    fn add_sample(&mut self, sample_us: u64) {
+        self.is_confirmed = self.shortest_us.is_some();
+        self.shortest_us = Some(self.shortest_us.map_or(sample_us, |shortest_us| shortest_us.min(sample_us)));
+    }
+
+    /// `None` before the first answer.
+    pub fn recent_us(&self) -> Option<u64> {
+        self.recent_us
+    }
+
+    /// What a timer adds for this peer: the time for a dial in each direction.
+    pub fn distance_ms(&self) -> u64 {
+        let dial_ms = self.shortest_us.unwrap_or(0) * ROUND_TRIPS_PER_DIAL / 1000;
+        // One slow dial may have met a pause. If the peer is that far, a timer expires and the next dial confirms it.
+        if dial_ms > OWN_PAUSE_MS && !self.is_confirmed && mark("one slow dial is no distance") {
+            return 2 * OWN_PAUSE_MS;
+        }
+        2 * dial_ms
+    }
+}

@@ -1,0 +1,214 @@
+//! What a learner does about a leader that it suspects: rules S1 to S4 of `links.md`.
+
+use ringkeeper_wire::base::{Epoch, Instant, ServerId};
+use ringkeeper_wire::marks::mark;
+
+use super::suspicion::{Inquiry, Suspicion};
+use super::timers::{LONG_CUT_MS, QUESTION_INTERVAL_MS, SUSPICION_VALID_MS};
+use crate::View;
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Verdict {
+    /// Keep the link, the transfer and the clients.
+    Wait,
+    /// Only the link is dead: connect to the same leader again, or to another observer master.
+    DialAgain,
+    Elect(Cause),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Cause {
+    /// A voter has shown that the leader leads no more.
+    EpochOver,
+    /// The leader is only known to be silent, so this may be a false alarm.
+    Silence,
+}
+
+/// What the learner knows beside the voters' answers.
+#[derive(Clone, Copy, Debug)]
+pub struct Situation<'a> {
+    pub me: ServerId,
+    pub view: &'a View,
+    pub has_oracle: bool,
+    pub leader: ServerId,
+    /// The server at the other end of the link: the leader, or an observer master.
+    pub source: ServerId,
+    pub epoch: Epoch,
+    /// UPTODATE has come. Until then, a new link would begin the transfer anew.
+    pub is_up_to_date: bool,
+    /// An election may need this member's vote.
+    pub is_elector: bool,
+    /// The leader lets this member come back on a new link with its clients.
+    pub can_rejoin: bool,
+    /// See [`recovery_ms`](super::timers::recovery_ms).
+    pub recovery_ms: u64,
+    /// How long the leader was silent before it became overdue.
+    pub leader_timeout_ms: u64,
+    /// `ringkeeper.electionHoldMs`.
+    pub hold_ms: u64,
+}
+
+impl Situation<'_> {
+    pub fn has_observer_master(&self) -> bool {
+        self.source != self.leader
+    }
+}
+
+pub fn verdict(suspicion: &Suspicion, situation: &Situation<'_>, now: Instant) -> Verdict {
+    let Some(inquiry) = &suspicion.inquiry else { return Verdict::Wait };
+
+    // S2: the leader has been replaced, or has given up.
+    if inquiry.is_epoch_over {
+        return Verdict::Elect(Cause::EpochOver);
+    }
+
+    // S3: the leader lives, so there is nobody to elect.
+    if let Some(heard_at) = inquiry.source_heard_at
+        && situation.is_up_to_date
+    {
+        let cut_ms = heard_at.millis_since(inquiry.since);
+        let is_link_dead = now.millis_since(heard_at) >= time_for_tcp_ms(cut_ms, situation)
+            && mark("a dead link to a live leader is replaced");
+        return if is_link_dead { Verdict::DialAgain } else { Verdict::Wait };
+    }
+
+    // S1: other voters miss the leader too.
+    let is_confirmed = inquiry.has_election_begun
+        || is_shared_by_quorum(suspicion, situation, now) && !is_network_recovering(inquiry, situation, now);
+    // S4: there is no third voter to ask, or the clients have waited for as long as they may.
+    let is_up_to_oracle = situation.has_oracle && situation.view.voters().count() == 2;
+    let is_hold_over = situation.is_up_to_date && now.millis_since(inquiry.since) >= situation.hold_ms;
+
+    let must_leave = situation.is_elector && (is_confirmed || is_up_to_oracle) || is_hold_over;
+    if !must_leave && mark("a suspicion destroys nothing") { Verdict::Wait } else { Verdict::Elect(Cause::Silence) }
+}
+
+/// How long the link may stay silent once the network works again, after a cut of `cut_ms`.
+fn time_for_tcp_ms(cut_ms: u64, situation: &Situation<'_>) -> u64 {
+    if situation.has_observer_master() {
+        // An observer would lose its clients with its master. TCP may pause for as long as the network was away.
+        if cut_ms >= situation.recovery_ms && mark("an observer waits for TCP") {
+            return situation.leader_timeout_ms + cut_ms + situation.recovery_ms;
+        }
+    } else if cut_ms >= LONG_CUT_MS && situation.can_rejoin && mark("a long cut needs no recovery time") {
+        // A new link to the leader costs no client, and is quicker than such a pause.
+        return QUESTION_INTERVAL_MS;
+    }
+    situation.recovery_ms
+}
+
+fn is_shared_by_quorum(suspicion: &Suspicion, situation: &Situation<'_>, now: Instant) -> bool {
+    let is_stale = |said_at| now.millis_since(said_at) > SUSPICION_VALID_MS && mark("a voter's suspicion expires");
+    let agrees = |voter| voter == situation.me || suspicion.shared_by.get(&voter).is_some_and(|at| !is_stale(*at));
+    situation.view.has_quorum_of(agrees) && mark("a quorum's suspicion ends the wait")
+}
+
+/// If the voters were out of reach too, then the fault may have been the network's, and the leader's bytes may follow.
+fn is_network_recovering(inquiry: &Inquiry, situation: &Situation<'_>, now: Instant) -> bool {
+    let Some(heard_at) = inquiry.voter_heard_at else { return false };
+    let were_voters_cut_off = heard_at.millis_since(inquiry.since) >= situation.recovery_ms;
+    were_voters_cut_off && now.millis_since(heard_at) < situation.recovery_ms
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use ringkeeper_wire::base::{Zxid, limits};
+    use ringkeeper_wire::codec::vote::{Notification, PeerState};
+
+    use super::*;
+    use crate::detector::timers::recovery_ms;
+    use crate::view::tests::view_of;
+
+    pub const LEADER: ServerId = ServerId(3);
+    const OTHER: ServerId = ServerId(2);
+    const EPOCH: i64 = 5;
+    const SILENCE: Verdict = Verdict::Elect(Cause::Silence);
+
+    /// Server 1, with the default settings.
+    pub fn follower(view: &View) -> Situation<'_> {
+        Situation {
+            me: ServerId(1),
+            view,
+            has_oracle: false,
+            leader: LEADER,
+            source: LEADER,
+            epoch: Epoch(EPOCH),
+            is_up_to_date: true,
+            is_elector: true,
+            can_rejoin: true,
+            recovery_ms: recovery_ms(0, 0),
+            leader_timeout_ms: limits::LEADER_TIMEOUT_MS,
+            hold_ms: limits::ELECTION_HOLD_MS,
+        }
+    }
+
+    pub fn answer(state: PeerState) -> Notification {
+        let zxid = Zxid::begin_of(EPOCH);
+        Notification { state, leader: LEADER, zxid, election_epoch: 1, peer_epoch: EPOCH, version: 2, config: None }
+    }
+
+    pub fn question() -> Notification {
+        Notification { zxid: Zxid::NONE, election_epoch: 0, peer_epoch: 1, ..answer(PeerState::Looking) }
+    }
+
+    /// When and how the wait ends, if the leader is overdue from 0 on, and `voter` keeps saying this from `from_ms` on.
+    fn outcome(situation: Situation<'_>, voter: ServerId, said: Notification, from_ms: u64) -> Option<(u64, Verdict)> {
+        let mut suspicion = Suspicion::default();
+        (0..20_000).step_by(50).find_map(|ms| {
+            let now = Instant(0).plus_ms(ms);
+            suspicion.on_overdue(now);
+            if ms >= from_ms {
+                suspicion.on_notification(voter, &said, &situation, now);
+            }
+            Some((ms, verdict(&suspicion, &situation, now))).filter(|(_, verdict)| *verdict != Verdict::Wait)
+        })
+    }
+
+    #[test]
+    fn s1_a_quorum_or_an_election_moves_an_elector() {
+        let three = view_of(&[1, 2, 3], &[]);
+        assert_eq!(outcome(follower(&three), OTHER, question(), 50), Some((50, SILENCE)));
+        assert_eq!(outcome(follower(&three), OTHER, question(), 900), Some((1_100, SILENCE)), "after a cut");
+        let observer = Situation { is_elector: false, ..follower(&three) };
+        assert_eq!(outcome(observer, OTHER, question(), 50), Some((10_000, SILENCE)));
+        let five = view_of(&[1, 2, 3, 4, 5], &[]);
+        assert_eq!(outcome(follower(&five), OTHER, question(), 50), Some((10_000, SILENCE)));
+        assert_eq!(outcome(follower(&five), OTHER, answer(PeerState::Looking), 50), Some((50, SILENCE)));
+    }
+
+    #[test]
+    fn s2_a_later_epoch_a_rival_or_the_leaders_vote_ends_the_epoch() {
+        let view = view_of(&[1, 2, 3], &[]);
+        for (voter, said) in [
+            (OTHER, Notification { peer_epoch: EPOCH + 1, ..answer(PeerState::Following) }),
+            (OTHER, Notification { leader: OTHER, ..answer(PeerState::Leading) }),
+            (LEADER, answer(PeerState::Looking)),
+        ] {
+            assert_eq!(outcome(follower(&view), voter, said, 50), Some((50, Verdict::Elect(Cause::EpochOver))));
+        }
+    }
+
+    #[test]
+    fn s3_a_dead_link_is_replaced_when_tcp_has_had_its_time() {
+        let view = view_of(&[1, 2, 3], &[]);
+        let after_cut = |situation, cut_ms| outcome(situation, LEADER, answer(PeerState::Leading), cut_ms);
+        for (situation, cut_ms, due_ms) in [
+            (follower(&view), 0, 200),
+            (follower(&view), 3_000, 3_100),
+            (Situation { can_rejoin: false, ..follower(&view) }, 3_000, 3_200),
+            (Situation { source: OTHER, ..follower(&view) }, 1_000, 2_550),
+        ] {
+            assert_eq!(after_cut(situation, cut_ms), Some((due_ms, Verdict::DialAgain)));
+        }
+        assert_eq!(after_cut(Situation { is_up_to_date: false, ..follower(&view) }, 0), None, "a transfer is kept");
+    }
+
+    #[test]
+    fn s4_a_lone_suspicion_lasts_for_the_hold_unless_an_oracle_decides() {
+        let three = view_of(&[1, 2, 3], &[]);
+        assert_eq!(outcome(follower(&three), OTHER, answer(PeerState::Following), 0), Some((10_000, SILENCE)));
+        let two = view_of(&[1, 3], &[]);
+        let with_oracle = Situation { has_oracle: true, ..follower(&two) };
+        assert_eq!(outcome(with_oracle, LEADER, question(), u64::MAX), Some((0, SILENCE)));
+    }
+}
