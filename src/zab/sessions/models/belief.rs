@@ -1,8 +1,8 @@
 //! Promise 4, with the real [`Lease`] and [`earliest_expiry`]: a client, the member that serves it, the leader, and the
 //! rest of a quorum, which elects the next leader.
 //!
-//! The state has ages, not times, so the number of elections and moves has no bound. The serving member never counts
-//! for the quorum, and its clock is 3 % slow. Any message may be lost. A late answer is not modelled: its times are
+//! The state has ages, not times, so the number of elections and moves has no bound. The serving member has one of
+//! three [`Seat`]s, and its clock is 3 % slow. Any message may be lost. A late answer is not modelled: its times are
 //! taken before the request, so it allows no more than a prompt one.
 
 use ringkeeper_state::mail::Lease;
@@ -44,13 +44,38 @@ enum Rule {
     RelaysTouches,
     /// E4.
     WaitsForAbsentMember,
+    /// L2: a lease has the age 0 only if its member and the leader are a quorum.
+    AgeZeroNeedsQuorum,
+    /// L2: a member that has helped to elect another leader neither grants nor takes a lease of the old epoch.
+    ElectorLeavesEpoch,
+    /// L3: at the age 0 a touch counts as shared without a relay, because follower and leader both record it.
+    BothRecordTouch,
+    /// In place of L1 on the leader, whose lease acknowledges touches that its shards have not reported.
+    ExpiryWaitsForShards,
 }
+
+/// What the serving member is to the quorum.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+enum Seat {
+    /// It is no quorum with the leader: an observer, or a follower among five voters.
+    #[default]
+    Outside,
+    /// A follower among three voters: `makes_quorum` in `grant_lease`.
+    MakesQuorum,
+    /// The leader itself: `renew_as_leader`. Its reports are those of its shards.
+    Leading,
+}
+
+const OUTSIDE: &[Seat] = &[Seat::Outside];
+const THREE_VOTERS: &[Seat] = &[Seat::MakesQuorum, Seat::Leading];
 
 #[derive(Clone, Copy, Debug)]
 struct Belief {
     without: Option<Rule>,
     /// In steps.
     timeout: u8,
+    /// The seats between which moves and elections take the session.
+    seats: &'static [Seat],
 }
 
 /// Whom the member reports to.
@@ -58,7 +83,7 @@ struct Belief {
 enum Link {
     #[default]
     Leader,
-    /// To a leader that has been replaced, and still answers.
+    /// To a leader that has been replaced. It still answers a member that is [`Seat::Outside`].
     Deposed,
 }
 
@@ -72,6 +97,7 @@ struct State {
     reported: u8,
     led: u8,
     link: Link,
+    seat: Seat,
     /// A touch is not reported yet.
     has_news: bool,
     /// The first touch that no quorum has.
@@ -96,7 +122,7 @@ enum Step {
     Touch,
     Request,
     Event,
-    Move,
+    Move(Seat),
     Report {
         is_answered: bool,
     },
@@ -105,7 +131,7 @@ enum Step {
     PauseRelays,
     PingRound,
     Elect,
-    Join,
+    Join(Seat),
     Expire,
 }
 
@@ -134,6 +160,16 @@ impl Belief {
         let stopped = is_silent.then(|| served(s.heard));
         let is_over = |touched, known_to, until| earliest_expiry(at(touched), known_to, until, self.timeout_ms()) <= 0;
         let leader = KnownTo::Leader { unleased_ms: 0 };
+        if s.link == Link::Leader && s.seat == Seat::Leading {
+            let has_all_touches = s.heard == 0 && !s.has_news;
+            // E1 and the extra second of E2 do not apply to the leader's own connections.
+            let is_due = if let Some(began) = s.began {
+                is_over(began, leader, None) || is_over(s.known, KnownTo::Quorum, None)
+            } else {
+                is_over(s.known, leader, None)
+            };
+            return is_due && (has_all_touches || !self.has(Rule::ExpiryWaitsForShards));
+        }
         // The leader goes by the time up to which the reports are complete.
         if s.link == Link::Leader && s.heard == 0 && s.has_news {
             return false;
@@ -161,16 +197,42 @@ impl Belief {
         if s.link == Link::Leader {
             s.heard = 0;
             if std::mem::take(&mut s.has_news) {
-                (s.known, s.began) = (0, None);
+                // A shard tells the time of a touch, and a learner does not.
+                s.known = if s.seat == Seat::Leading { s.touched } else { 0 };
+                s.began = None;
             }
         }
-        if is_answered {
-            let unshared = s.unshared.filter(|_| self.has(Rule::LeaseNeedsSharing)).unwrap_or(0);
-            let least = unshared.saturating_sub((UNSHARED_MS_MAX / SLOW_STEP_MS) as u8);
-            // A deposed leader's last confirmation is no later than its successor's beginning.
-            let confirmed = if s.link == Link::Leader { s.confirmed } else { s.heard };
-            (s.reported, s.led) = (s.touched, s.led.min(confirmed.max(least)));
+        if !is_answered {
+            return;
         }
+        match s.seat {
+            Seat::Outside if self.has(Rule::AgeZeroNeedsQuorum) => self.renew_from_pings(s),
+            Seat::Outside => self.renew_at_age_zero(s),
+            // Among three voters, each election needs the follower or its leader.
+            Seat::MakesQuorum if s.link == Link::Deposed && self.has(Rule::ElectorLeavesEpoch) => {}
+            Seat::MakesQuorum => {
+                self.renew_at_age_zero(s);
+                if self.has(Rule::BothRecordTouch) {
+                    s.shared = s.shared.min(s.touched.max(s.known));
+                }
+            }
+            Seat::Leading => {} // Only a round of pings renews its lease.
+        }
+    }
+
+    fn renew_from_pings(&self, s: &mut State) {
+        let unshared = s.unshared.filter(|_| self.has(Rule::LeaseNeedsSharing)).unwrap_or(0);
+        let least = unshared.saturating_sub((UNSHARED_MS_MAX / SLOW_STEP_MS) as u8);
+        // A deposed leader's last confirmation is no later than its successor's beginning.
+        let confirmed = if s.link == Link::Leader { s.confirmed } else { s.heard };
+        s.reported = s.touched;
+        s.led = s.led.min(confirmed.max(least));
+    }
+
+    fn renew_at_age_zero(&self, s: &mut State) {
+        s.reported = s.touched;
+        s.led = 0;
+        s.unshared = None;
     }
 
     fn ping_round(&self, s: &mut State) {
@@ -178,6 +240,9 @@ impl Belief {
         s.shared = if self.has(Rule::RelaysTouches) && !s.is_paused { s.known } else { s.shared };
         if s.link == Link::Leader {
             s.unshared = s.unshared.filter(|_| s.has_news).map(|age| age.min(s.heard));
+            if s.seat == Seat::Leading {
+                self.renew_from_pings(s);
+            }
         }
     }
 }
@@ -191,7 +256,7 @@ impl Model for Belief {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State::default()]
+        self.seats.iter().map(|&seat| State { seat, ..State::default() }).collect()
     }
 
     fn actions(&self, s: &State, steps: &mut Vec<Step>) {
@@ -208,11 +273,17 @@ impl Model for Belief {
         }
         let is_quiet = Lease::is_quiet(NOW.micros_since(slow(s.touched)) as i64, self.timeout_ms())
             && self.has(Rule::NoEventWhenQuiet);
-        steps.extend([Step::Wait, Step::Move, Step::PingRound, Step::PauseRelays, Step::Elect]);
+        steps.extend([Step::Wait, Step::PingRound, Step::PauseRelays, Step::Elect]);
         steps.extend([true, false].map(|is_answered| Step::Report { is_answered }));
         steps.extend(self.may_serve(s).then_some(Step::Request));
         steps.extend((self.may_serve(s) && !is_quiet).then_some(Step::Event));
-        steps.extend((s.link == Link::Deposed).then_some(Step::Join));
+        for &seat in self.seats {
+            steps.push(Step::Move(seat));
+            // A leader is in its epoch from the beginning.
+            if s.link == Link::Deposed && (seat != Seat::Leading || s.began == Some(0)) {
+                steps.push(Step::Join(seat));
+            }
+        }
         steps.extend(self.may_expire(s).then_some(Step::Expire));
     }
 
@@ -222,8 +293,9 @@ impl Model for Belief {
             Step::Touch => (s.touched, s.has_news, s.unshared) = (0, true, s.unshared.or(Some(0))),
             Step::Request => (s.answered, s.touched, s.has_news, s.unshared) = (0, 0, true, s.unshared.or(Some(0))),
             Step::Event => s.answered = 0,
-            Step::Move => {
+            Step::Move(seat) => {
                 s = State {
+                    seat,
                     shared: s.shared,
                     is_paused: s.is_paused,
                     confirmed: s.confirmed,
@@ -254,8 +326,10 @@ impl Model for Belief {
                 (s.link, s.known, s.began, s.confirmed) = (Link::Deposed, s.shared, Some(0), 0);
             }
             // The member repeats the touches that no quorum has.
-            Step::Join => {
-                (s.link, s.has_news) = (Link::Leader, s.unshared.is_some());
+            Step::Join(seat) => {
+                s.seat = seat;
+                s.link = Link::Leader;
+                s.has_news = s.unshared.is_some();
                 self.report(&mut s, false);
             }
             Step::Expire => s.is_expired = true,
@@ -264,19 +338,54 @@ impl Model for Belief {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONE_HOLDER, |it: &Belief, s: &State| !s.is_expired || s.answered >= it.timeout * 2 / 3),
             Property::sometimes("a new leader ends the session at once", |_, s: &State| {
                 s.is_expired && s.began == Some(0)
             }),
-        ]
+        ];
+        if self.seats == THREE_VOTERS {
+            properties.extend([
+                Property::sometimes("a follower serves though no ping is answered", |it: &Belief, s: &State| {
+                    s.seat == Seat::MakesQuorum && s.answered == 0 && s.confirmed > it.timeout / 3
+                }),
+                Property::sometimes("a deposed leader serves", |it: &Belief, s: &State| {
+                    s.seat == Seat::Leading && s.link == Link::Deposed && s.began == Some(1) && it.may_serve(s)
+                }),
+                Property::sometimes("a leader ends the session of its own client", |_, s: &State| {
+                    s.seat == Seat::Leading && s.link == Link::Leader && s.is_expired
+                }),
+            ]);
+        }
+        properties
     }
 }
 
 #[test]
 fn no_client_believes_in_an_expired_session() {
     for timeout in if is_large() { [9, 12] } else { [3, 6] } {
-        must_hold(Belief { without: None, timeout });
+        must_hold(Belief { without: None, timeout, seats: OUTSIDE });
+    }
+}
+
+#[test]
+fn no_client_of_three_voters_believes_in_an_expired_session() {
+    let timeouts: &[u8] = if is_large() { &[9] } else { &[3, 6] };
+    for &timeout in timeouts {
+        must_hold(Belief { without: None, timeout, seats: THREE_VOTERS });
+    }
+}
+
+#[test]
+fn each_rule_of_three_voters_is_needed() {
+    for (rule, seats) in [
+        (Rule::AgeZeroNeedsQuorum, OUTSIDE),
+        (Rule::ElectorLeavesEpoch, &[Seat::MakesQuorum]),
+        (Rule::BothRecordTouch, &[Seat::MakesQuorum]),
+        (Rule::ExpiryWaitsForShards, &[Seat::Leading]),
+        (Rule::LeaseNeedsSharing, &[Seat::Leading]),
+    ] {
+        must_break(Belief { without: Some(rule), timeout: 3, seats }, ONE_HOLDER);
     }
 }
 
@@ -292,6 +401,6 @@ fn each_rule_is_needed() {
         RelaysTouches,
         WaitsForAbsentMember,
     ]) {
-        must_break(Belief { without: Some(rule), timeout: 6 }, ONE_HOLDER);
+        must_break(Belief { without: Some(rule), timeout: 6, seats: OUTSIDE }, ONE_HOLDER);
     }
 }
