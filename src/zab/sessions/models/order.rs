@@ -1,6 +1,7 @@
 //! Promises 1 to 3: one session moves between three members, over an abstract log with a committed prefix.
 //!
 //! The leader is the log itself. Its own clients are those of a member whose messages take no time.
+//! A member finds the write of a transaction by its xid alone. All writes look alike to `may_have_caused`.
 
 use stateright::{Model, Property};
 
@@ -10,6 +11,7 @@ const ONCE: &str = "a write takes effect at most once";
 const ORDERED: &str = "writes take effect in order, without a gap on one connection";
 const OWN_WRITES: &str = "reads show the session's earlier writes";
 const CLOSED: &str = "no write of a closed connection is resubmitted";
+const OWN_REPLY: &str = "the reply to a write tells the outcome of that write";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
@@ -28,11 +30,25 @@ enum Rule {
     TruncatedMoveEndsConnection,
     /// O7.
     DropsClosed,
+    /// `take_write`: a transaction answers the session's oldest write only if it has that write's xid.
+    ComparesXids,
+    /// `apply_own`: a refusal under O1 is no reply, but ends the connection.
+    RefusalHangsUp,
+}
+
+/// How the client numbers its writes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Xids {
+    PerSession,
+    PerConnection,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Order {
     without: Option<Rule>,
+    xids: Xids,
+    /// A refusal takes the session from its connection at once. The code does not do so: it only queues a hang-up.
+    refusal_disowns: bool,
     connections: usize,
     writes: u8,
     elections: u8,
@@ -52,13 +68,35 @@ impl Request {
     }
 }
 
+/// A member has taken a transaction for that of one of its writes.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+struct Match {
+    write: Request,
+    /// The transaction's place in the log.
+    place: usize,
+    answer: Answer,
+}
+
+/// What leaves for the client when the transaction commits.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Answer {
+    Reply,
+    Hangup,
+    /// An earlier hang-up has ended the connection.
+    Nothing,
+}
+
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 struct Member {
     is_holding: bool,
-    /// The requests that this member has not found in the log.
+    /// The requests that this member has sent, and not found in the log.
     unanswered: Vec<Request>,
     /// Those on their way to the leader.
     link: Vec<Request>,
+    /// The requests that have come during the hold. No transaction can match them.
+    held: Vec<Request>,
+    /// In the order of the log.
+    matches: Vec<Match>,
     /// The length of this member's copy of the log.
     seen: usize,
     /// The connection that has the session.
@@ -112,6 +150,12 @@ impl State {
         self.log[..length].iter().filter_map(effect).collect()
     }
 
+    /// The matches of a write with the committed transaction of another one.
+    fn mismatches(&self) -> impl Iterator<Item = &Match> {
+        let matches = self.members.iter().flat_map(|member| &member.matches);
+        matches.filter(|it| it.place < self.committed && self.log[it.place].0 != it.write)
+    }
+
     /// The client's connection and its member, if the handshake is answered.
     fn granted(&self) -> Option<(u8, &Member)> {
         let (conn, member) = (self.conns.len() as u8 - 1, &self.members[self.conns.last()?.member]);
@@ -125,30 +169,70 @@ impl Order {
     }
 
     fn submit(&self, member: &mut Member, request: Request) {
-        if !member.is_holding {
-            let is_superseded = member.unanswered.iter().any(|it| matches!(it, Request::Move { .. }));
-            if let Request::Write { conn, .. } = request
-                && (member.owner != Some(conn) || is_superseded && self.has(Rule::HandshakeSupersedes))
-            {
-                member.owner.take_if(|owner| *owner == conn);
-                return;
-            }
-            member.link.push(request);
+        if member.is_holding {
+            member.held.push(request);
+            return;
         }
+        let is_superseded = member.unanswered.iter().any(|it| matches!(it, Request::Move { .. }));
+        if let Request::Write { conn, .. } = request
+            && (member.owner != Some(conn) || is_superseded && self.has(Rule::HandshakeSupersedes))
+        {
+            member.owner.take_if(|owner| *owner == conn);
+            return;
+        }
+        member.link.push(request);
         member.unanswered.push(request);
     }
 
     fn learn(&self, s: &mut State, at: usize) -> Option<()> {
         let member = &mut s.members[at];
-        let (request, takes_effect) = *s.log.get(member.seen)?;
+        let place = member.seen;
+        let (request, _) = *s.log.get(place)?;
         member.seen += 1;
         match request {
-            Request::Move { conn } if member.unanswered.contains(&request) => member.owner = Some(conn),
+            Request::Move { conn } if member.unanswered.contains(&request) => {
+                member.owner = Some(conn);
+                member.unanswered.retain(|it| *it != request);
+            }
             Request::Move { .. } if self.has(Rule::MoveEndsConnection) => member.owner = None,
-            _ => _ = member.owner.take_if(|owner| !takes_effect && *owner == request.conn()),
+            Request::Move { .. } => {}
+            Request::Write { .. } => self.match_write(s, at, place),
         }
-        member.unanswered.retain(|it| *it != request);
         Some(())
+    }
+
+    fn xid(&self, s: &State, request: Request) -> Option<usize> {
+        let Request::Write { conn, number } = request else { return None };
+        let earlier = &s.writes[..usize::from(number)];
+        match self.xids {
+            Xids::PerSession => Some(earlier.len()),
+            Xids::PerConnection => Some(earlier.iter().filter(|by| **by == conn).count()),
+        }
+    }
+
+    /// As `apply_and_answer`, for the transaction at `place` in the log.
+    fn match_write(&self, s: &mut State, at: usize, place: usize) {
+        let (logged, takes_effect) = s.log[place];
+        let unanswered = &s.members[at].unanswered;
+        let Some(oldest) = unanswered.iter().position(|it| matches!(it, Request::Write { .. })) else { return };
+        if self.xid(s, unanswered[oldest]) != self.xid(s, logged) && self.has(Rule::ComparesXids) {
+            return;
+        }
+        let member = &mut s.members[at];
+        let write = member.unanswered.remove(oldest);
+        let conn = write.conn();
+        let is_hung_up = member.matches.iter().any(|it| it.write.conn() == conn && it.answer == Answer::Hangup);
+        let answer = if !takes_effect && self.has(Rule::RefusalHangsUp) {
+            Answer::Hangup
+        } else if member.owner == Some(conn) && !is_hung_up {
+            Answer::Reply
+        } else {
+            Answer::Nothing
+        };
+        if answer == Answer::Hangup && self.refusal_disowns {
+            member.owner.take_if(|owner| *owner == conn);
+        }
+        member.matches.push(Match { write, place, answer });
     }
 
     fn read(&self, s: &mut State) -> Option<()> {
@@ -167,14 +251,20 @@ impl Order {
 
     fn elect(&self, s: &mut State, keeps: usize) {
         for (at, member) in s.members.iter_mut().enumerate() {
-            let truncated = s.log[keeps.min(member.seen)..member.seen].iter().rev();
-            for (request, _) in truncated.filter(|(it, _)| s.conns[usize::from(it.conn())].member == at) {
-                match request {
-                    Request::Write { .. } if self.has(Rule::TruncationResetsWrites) => {
-                        member.unanswered.insert(0, *request)
-                    }
-                    Request::Move { .. } if self.has(Rule::TruncatedMoveEndsConnection) => member.owner = None,
-                    _ => {}
+            while let Some(truncated) = member.matches.pop_if(|it| it.place >= keeps) {
+                if truncated.answer == Answer::Hangup {
+                    // As `truncate_sessions`, for a connection whose answer no request will bring again.
+                    member.owner.take_if(|owner| *owner == truncated.write.conn());
+                } else if self.has(Rule::TruncationResetsWrites) {
+                    member.unanswered.insert(0, truncated.write);
+                }
+            }
+            for (request, _) in &s.log[keeps.min(member.seen)..member.seen] {
+                if let Request::Move { conn } = *request
+                    && s.conns[usize::from(conn)].member == at
+                    && self.has(Rule::TruncatedMoveEndsConnection)
+                {
+                    member.owner = None;
                 }
             }
             (member.is_holding, member.link, member.seen) = (true, Vec::new(), member.seen.min(keeps));
@@ -188,6 +278,7 @@ impl Order {
         let member = &mut s.members[at];
         let is_closed = |request: &Request| s.conns[usize::from(request.conn())].is_known_closed;
         member.is_holding = false;
+        member.unanswered.append(&mut member.held);
         for request in std::mem::take(&mut member.unanswered) {
             if !(is_closed(&request) && self.has(Rule::DropsClosed)) {
                 self.submit(member, request);
@@ -264,7 +355,7 @@ impl Model for Order {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONCE, |_, s: &State| {
                 let effects = s.effects(s.committed);
                 (0..effects.len()).all(|at| !effects[..at].contains(&effects[at]))
@@ -276,19 +367,49 @@ impl Model for Order {
             }),
             Property::always(OWN_WRITES, |_, s: &State| s.effects(s.committed).iter().all(|n| s.missed & 1 << n == 0)),
             Property::always(CLOSED, |_, s: &State| !s.has_revived),
+            Property::always(OWN_REPLY, |_, s: &State| s.mismatches().all(|it| it.answer != Answer::Reply)),
             Property::sometimes("all writes take effect, the last one after a move", |model: &Order, s: &State| {
                 s.effects(s.committed).len() == usize::from(model.writes) && s.writes.last() > Some(&0)
             }),
-        ]
+        ];
+        if self.xids == Xids::PerConnection {
+            properties.push(Property::sometimes("a write is matched with another connection's", |_, s: &State| {
+                s.mismatches().next().is_some()
+            }));
+        }
+        properties
     }
 }
 
-const SMALL: Order = Order { without: None, connections: 2, writes: 2, elections: 2 };
+const SMALL: Order =
+    Order { without: None, xids: Xids::PerSession, refusal_disowns: false, connections: 2, writes: 2, elections: 2 };
+const REUSED_XIDS: Order = Order { xids: Xids::PerConnection, ..SMALL };
 
 #[test]
 fn writes_take_effect_once_and_in_order() {
     for (connections, writes, elections) in if is_large() { [(3, 2, 2), (2, 4, 3)] } else { [(3, 1, 2), (2, 3, 2)] } {
-        must_hold(Order { without: None, connections, writes, elections });
+        must_hold(Order { connections, writes, elections, ..SMALL });
+    }
+}
+
+#[test]
+fn a_reused_xid_gets_no_reply_of_another_write() {
+    must_hold(REUSED_XIDS);
+}
+
+/// A fault of the code, which `sessions.md` describes under "Models".
+#[test]
+fn a_reused_xid_leaves_a_gap_unless_a_refusal_disowns_its_connection() {
+    must_break(Order { writes: 3, ..REUSED_XIDS }, ORDERED);
+    let writes = if is_large() { 4 } else { 3 };
+    must_hold(Order { refusal_disowns: true, writes, ..REUSED_XIDS });
+}
+
+#[test]
+fn each_rule_of_matching_is_needed() {
+    must_break(Order { without: Some(Rule::ComparesXids), writes: 3, ..SMALL }, ORDERED);
+    for rule in [Rule::RefusalHangsUp, Rule::LeaderChecksOwner, Rule::MoveEndsConnection] {
+        must_break(Order { without: Some(rule), ..REUSED_XIDS }, OWN_REPLY);
     }
 }
 
