@@ -7,6 +7,7 @@ mod belief;
 mod bound;
 mod early_commit;
 mod hand_over;
+mod live_client;
 mod order;
 
 use std::fmt::Debug;
