@@ -31,6 +31,10 @@ impl RoundTrip {
     }
 
     pub fn on_answer(&mut self, took_us: u64) {
+        // An answer may have waited in a queue, so it can only lower what a dial has shown.
+        if self.shortest_us.is_some_and(|shortest_us| took_us < shortest_us) {
+            self.add_sample(took_us);
+        }
         self.recent_us = Some(match self.recent_us {
             Some(recent_us) if recent_us < took_us => recent_us + (took_us - recent_us) / RISE_DIVISOR,
             _ => took_us,
@@ -55,5 +59,29 @@ impl RoundTrip {
             return 2 * OWN_PAUSE_MS;
         }
         2 * dial_ms
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_corrects_a_slow_dial_and_a_queue_is_no_distance() {
+        let mut round_trip = RoundTrip::default();
+        round_trip.on_dial(800);
+        assert_eq!(round_trip.distance_ms(), 300);
+        round_trip.on_answer(10_000);
+        round_trip.on_answer(1_610_000);
+        assert_eq!((round_trip.distance_ms(), round_trip.recent_us()), (40, Some(110_000)));
+        round_trip.on_answer(12_000);
+        assert_eq!((round_trip.distance_ms(), round_trip.recent_us()), (40, Some(12_000)));
+    }
+
+    #[test]
+    fn answers_that_have_all_waited_in_a_queue_give_no_distance() {
+        let mut round_trip = RoundTrip::default();
+        (0..2).for_each(|_| round_trip.on_answer(5_000_000));
+        assert_eq!(round_trip.distance_ms(), 0);
     }
 }

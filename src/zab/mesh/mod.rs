@@ -274,6 +274,21 @@ impl Mesh {
         self.view.voters().filter_map(|id| self.peers.get(&id)).map(|peer| peer.record.distance_ms()).max().unwrap_or(0)
     }
 
+    /// `server` has answered on a quorum link after this time.
+    #[doc(hidden)]
+    pub fn on_answer(&mut self, server: ServerId, took_us: u64) {
+        if let Some(peer) = self.peers.get_mut(&server) {
+            peer.record.round_trip.on_answer(took_us);
+        }
+    }
+
+    /// The recovery time of a link to `server`.
+    #[doc(hidden)]
+    pub fn recovery_ms(&self, server: ServerId) -> u64 {
+        let recent_us = self.peers.get(&server).and_then(|peer| peer.record.round_trip.recent_us());
+        timers::recovery_ms(self.distance_ms(), recent_us.unwrap_or(0) / 1000)
+    }
+
     fn preamble(&self) -> Preamble {
         let mut addresses = match self.view.members.get(&self.me) {
             Some(member) => member.election_addresses(),

@@ -19,6 +19,7 @@ use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::{Ability, TouchRecord, UNSHARED_MS_MAX};
 
 use crate::replica::core::Core;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
 use crate::replica::{EnsembleSettings, Replica};
@@ -27,9 +28,6 @@ use crate::replica::{EnsembleSettings, Replica};
 /// its shortest session timeout requires.
 const APACHE_EVERY_MS_MAX: u64 = 250;
 const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
-
-/// The most that one slow answer adds to the round-trip estimate.
-const ROUND_TRIP_RISE_MS: u64 = 10;
 
 /// The limit on unanswered lease requests, and on unshared reports.
 const UNANSWERED_MAX: usize = 256;
@@ -63,7 +61,6 @@ pub struct LeaseRequests {
     /// The priority that this server claims, and how many other voters it hears.
     pub priority: u8,
     pub reached_voters: u8,
-    pub round_trip_ms: u64,
 }
 
 struct LeaseRequest {
@@ -159,33 +156,30 @@ impl Leases {
         cx.steps.learner(|out| following.learner.ask_for_lease(terms, out));
     }
 
-    /// Handles the answer to the oldest request. `leader` is the ensemble's leader, even if an observer master answers.
+    /// Handles the answer to the oldest request.
     pub fn on_granted(
         &mut self,
         following: &mut Following,
-        leader: ServerId,
+        ensemble: &mut Ensemble,
         service: Service,
-        settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
         let expiring = following.learner.take_expiring();
         let Some(LeaseRequest { at, through, observer }) = following.lease_requests.unanswered.pop_front() else {
             return;
         };
+        ensemble.voting.on_answer(following.leader(), cx.now.mono.micros_since(at));
         // An Apache server answers while it believes that it leads. The next leader waits out that time.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
         // An Apache observer master forwards the request at once, but touches only every half tick.
-        let is_via_master = following.leader() != leader;
-        let lag_ms = if is_via_master && is_apache { settings.tick_ms * 5 / 8 } else { 0 };
+        let is_via_master = following.leader() != ensemble.voting.leader();
+        let lag_ms = if is_via_master && is_apache { ensemble.settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer
             && let Some(master) = following.master()
         {
             cx.steps.master(|out| master.grant(link, terms, expiring.as_deref(), out));
         }
-        let took_ms = cx.now.mono.millis_since(at);
-        let round_trip_ms = &mut following.lease_requests.round_trip_ms;
-        *round_trip_ms = took_ms.min(*round_trip_ms + ROUND_TRIP_RISE_MS);
         self.quorum_confirmed_at = self.quorum_confirmed_at.max(at.minus_ms(terms.age_ms));
         // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
         if !terms.shares_touches && mark("no touch waits for a leader that relays none") {

@@ -285,6 +285,10 @@ impl Voting {
         self.mesh.on_dial_failed(link, why);
     }
 
+    pub fn on_answer(&mut self, server: ServerId, took_us: u64) {
+        self.mesh.on_answer(server, took_us);
+    }
+
     pub fn tick_mesh(&mut self, cx: &mut Context<'_>) {
         cx.steps.mesh(|out| self.mesh.on_tick(cx.now.mono, &mut self.link_ids, out));
     }

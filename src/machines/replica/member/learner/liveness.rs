@@ -169,7 +169,6 @@ impl LivenessHandler<'_> {
 }
 
 fn situation<'a>(following: &Following, ensemble: &'a Ensemble, false_alarms: &FalseAlarms) -> Situation<'a> {
-    let mesh = ensemble.voting.mesh();
     Situation {
         me: ensemble.settings.me,
         view: &ensemble.settings.view,
@@ -180,7 +179,7 @@ fn situation<'a>(following: &Following, ensemble: &'a Ensemble, false_alarms: &F
         is_up_to_date: following.is_live(),
         is_elector: is_elector(following, ensemble),
         can_rejoin: following.learner.leader_ability() >= Ability::TakesBack,
-        recovery_ms: timers::recovery_ms(mesh.distance_ms(), following.lease_requests.round_trip_ms),
+        recovery_ms: ensemble.voting.mesh().recovery_ms(following.leader()),
         leader_timeout_ms: false_alarms.timeout_ms(),
         hold_ms: ensemble.tuning.hold_ms,
     }

@@ -149,7 +149,7 @@ impl FollowHandler<'_> {
         {
             ensemble.voting.change_identity(identity, following.master().map(ObserverMaster::learners_mut));
         }
-        clients.leases.on_granted(following, ensemble.voting.leader(), clients.service(), &ensemble.settings, cx);
+        clients.leases.on_granted(following, ensemble, clients.service(), cx);
         writers::ask_for_notes(&mut following.learner, cx);
         ensemble.peers.on_lease(terms, ensemble.settings.view.voters());
         ensemble.peers.note(following.leader(), following.learner.leader_ability());
