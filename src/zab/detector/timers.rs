@@ -105,12 +105,24 @@ pub fn redial_pause_ms(last_pause_ms: u64) -> u64 {
     (2 * last_pause_ms).clamp(PING_MS, SYN_RETRY_MS)
 }
 
+/// How long clients wait while a majority refuses dials: long enough for a quick restart, and longer with a long hold.
+pub fn restart_wait_ms(hold_ms: u64) -> u64 {
+    /// The part of a hold that is meant for silent peers, whose network may come back at any moment.
+    const FOR_SILENCE_MS: u64 = 8_000;
+    hold_ms.saturating_sub(FOR_SILENCE_MS).max(2 * SYN_RETRY_MS)
+}
+
 const fn doubled(ms: u64, times: u32, times_max: u32) -> u64 {
     ms << if times < times_max { times } else { times_max }
 }
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn a_shorter_hold_never_waits_longer_for_a_dead_majority() {
+        assert_eq!([5_000, 9_999, 10_000, 80_000].map(super::restart_wait_ms), [2_000, 2_000, 2_000, 72_000]);
+    }
+
     #[test]
     fn the_page_lists_the_same_timers_in_the_same_order() {
         let items = include_str!("timers.rs").lines().filter(|line| line.starts_with("pub "));

@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 
 use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, Origin, SessionId, Zxid, limits};
+use ringkeeper_wire::base::{Epoch, Instant, LinkId, Origin, SessionId, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::MasterEffect;
+use ringkeeper_zab::detector::timers;
 use ringkeeper_zab::sessions::{Ability, Hold};
 
 use super::Clients;
@@ -25,9 +26,6 @@ use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
 use crate::replica::member::learner::forwarding::timeout_of_creation;
 use crate::replica::member::role::Role;
-
-/// By default, clients wait no longer for a quorum whose processes have ended.
-const RESTART_MS: u64 = 2_000;
 
 /// A request that waits. Shards and learners limit how many they have under way.
 pub enum Queued {
@@ -109,8 +107,7 @@ impl Member {
 
     pub(in super::super) fn tick_hold(&mut self, cx: &mut Context<'_>) {
         let Some(hold) = &self.clients.hold else { return };
-        let is_hopeless = cx.now.mono.millis_since(hold.began) >= RESTART_MS
-            && self.ensemble.tuning.hold_ms == limits::ELECTION_HOLD_MS
+        let is_hopeless = cx.now.mono.millis_since(hold.began) >= timers::restart_wait_ms(self.ensemble.tuning.hold_ms)
             && !self.ensemble.settings.view.has_quorum_of(|id| !self.ensemble.voting.mesh().is_down(id));
         if is_hopeless || hold.is_over(cx.now.mono) {
             self.clients.give_up_hold("no leader is found in time", &mut self.epoch_change, cx);
