@@ -18,7 +18,7 @@
 
 use bytes::Bytes;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{AnswerKind, Changes, Entry, Service, Submit};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, Service, Submit};
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -246,6 +246,9 @@ impl FollowHandler<'_> {
         }
         let mut changes = Changes::new();
         let mut answer = self.apply_and_answer(&header, &txn, &mut changes, cx.core);
+        if let Some(Answer { to, kind: AnswerKind::Hangup }) = answer {
+            self.clients.moves.on_write_unanswered(header.session, to, cx.core);
+        }
 
         let is_apache = || self.ensemble.leader_ability(&self.following.learner) == Ability::PlainZab;
         let mut without_digest = None;

@@ -221,3 +221,30 @@ fn a_client_pings_and_leaves_its_replies_unread() {
         })
     });
 }
+
+#[test]
+fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
+    const MARK: &str = "no write is resubmitted behind a refusal";
+    scenario(&calm(), MARK, Invariant(6), |s| {
+        let [leader, new_home, old_home] = s.roles();
+        s.connect_to(old_home)?;
+        s.wait(500)?;
+        s.place(old_home, 100, None);
+        let xid = s.clients[CLIENT].next_xid;
+        s.submit(set(b"refused"));
+        s.wait(5)?;
+        s.connect_to(new_home)?;
+        s.cut(new_home, leader);
+        s.clients[CLIENT].next_xid = xid;
+        s.submit(set(b"lost with the leader"));
+        s.submit(set(b"must not follow it"));
+        s.until_mark(MARK)?;
+        s.stop(leader);
+        s.wait(3_000)?;
+        s.settle()?;
+        s.until_promised(&[6], "no write has taken effect", |s| {
+            let tree = s.members[new_home].server.as_ref().unwrap().machine.tree();
+            tree.get("/").unwrap().stat().version == 0
+        })
+    });
+}

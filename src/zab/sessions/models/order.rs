@@ -12,6 +12,7 @@ const ORDERED: &str = "writes take effect in order, without a gap on one connect
 const OWN_WRITES: &str = "reads show the session's earlier writes";
 const CLOSED: &str = "no write of a closed connection is resubmitted";
 const OWN_REPLY: &str = "the reply to a write tells the outcome of that write";
+const NOT_CONFUSED: &str = "a write with an xid of its own is never taken for another";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Rule {
@@ -34,6 +35,8 @@ enum Rule {
     ComparesXids,
     /// `apply_own`: a refusal under O1 is no reply, but ends the connection.
     RefusalHangsUp,
+    /// O8.
+    RefusalDisowns,
 }
 
 /// How the client numbers its writes.
@@ -47,8 +50,6 @@ enum Xids {
 struct Order {
     without: Option<Rule>,
     xids: Xids,
-    /// A refusal takes the session from its connection at once. The code does not do so: it only queues a hang-up.
-    refusal_disowns: bool,
     connections: usize,
     writes: u8,
     elections: u8,
@@ -229,7 +230,7 @@ impl Order {
         } else {
             Answer::Nothing
         };
-        if answer == Answer::Hangup && self.refusal_disowns {
+        if answer == Answer::Hangup && self.has(Rule::RefusalDisowns) {
             member.owner.take_if(|owner| *owner == conn);
         }
         member.matches.push(Match { write, place, answer });
@@ -376,13 +377,14 @@ impl Model for Order {
             properties.push(Property::sometimes("a write is matched with another connection's", |_, s: &State| {
                 s.mismatches().next().is_some()
             }));
+        } else {
+            properties.push(Property::always(NOT_CONFUSED, |_, s: &State| s.mismatches().next().is_none()));
         }
         properties
     }
 }
 
-const SMALL: Order =
-    Order { without: None, xids: Xids::PerSession, refusal_disowns: false, connections: 2, writes: 2, elections: 2 };
+const SMALL: Order = Order { without: None, xids: Xids::PerSession, connections: 2, writes: 2, elections: 2 };
 const REUSED_XIDS: Order = Order { xids: Xids::PerConnection, ..SMALL };
 
 #[test]
@@ -393,21 +395,14 @@ fn writes_take_effect_once_and_in_order() {
 }
 
 #[test]
-fn a_reused_xid_gets_no_reply_of_another_write() {
-    must_hold(REUSED_XIDS);
-}
-
-/// A fault of the code, which `sessions.md` describes under "Models".
-#[test]
-fn a_reused_xid_leaves_a_gap_unless_a_refusal_disowns_its_connection() {
-    must_break(Order { writes: 3, ..REUSED_XIDS }, ORDERED);
-    let writes = if is_large() { 4 } else { 3 };
-    must_hold(Order { refusal_disowns: true, writes, ..REUSED_XIDS });
+fn a_reused_xid_leaves_no_gap_and_gets_no_reply_of_another_write() {
+    must_hold(Order { writes: if is_large() { 4 } else { 3 }, ..REUSED_XIDS });
 }
 
 #[test]
 fn each_rule_of_matching_is_needed() {
-    must_break(Order { without: Some(Rule::ComparesXids), writes: 3, ..SMALL }, ORDERED);
+    must_break(Order { without: Some(Rule::ComparesXids), writes: 3, ..SMALL }, NOT_CONFUSED);
+    must_break(Order { without: Some(Rule::RefusalDisowns), writes: 3, ..REUSED_XIDS }, ORDERED);
     for rule in [Rule::RefusalHangsUp, Rule::LeaderChecksOwner, Rule::MoveEndsConnection] {
         must_break(Order { without: Some(rule), ..REUSED_XIDS }, OWN_REPLY);
     }

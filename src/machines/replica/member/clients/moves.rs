@@ -8,14 +8,16 @@ use std::collections::BTreeMap;
 use ringkeeper_state::mail::AnswerKind;
 use ringkeeper_state::session::Owner;
 use ringkeeper_wire::base::{Origin, SessionId};
+use ringkeeper_wire::marks::mark;
 
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
 
 #[derive(Default)]
 pub struct Moves {
+    /// The sessions whose connection here may not be their newest.
     doubts: BTreeMap<SessionId, Doubt>,
-    /// The leader of the epoch that a planned one ends has logged no moves.
+    /// A planned epoch follows one whose leader logged no moves. So every connection here will be in doubt.
     pub were_missed: bool,
 }
 
@@ -23,6 +25,7 @@ pub struct Moves {
 pub enum Doubt {
     /// A move may have been missed.
     Unknown,
+    /// The connection must not go on in any epoch, not even in a planned one.
     Moved,
 }
 
@@ -38,6 +41,14 @@ impl Moves {
             _ => {}
         }
         None
+    }
+
+    /// Rule O8: a write gets a hang-up for an answer, and may never be ordered. The hang-up waits for a commit, and
+    /// the connection's later writes must not be resubmitted meanwhile.
+    pub fn on_write_unanswered(&mut self, session: SessionId, connection: Origin, core: &Core) {
+        if core.sessions.client_of(session) == Some(connection) && mark("no write is resubmitted behind a refusal") {
+            self.doubts.insert(session, Doubt::Moved);
+        }
     }
 
     /// A connection of this member has got the session. `is_newest`: the session's last move is known to be its own.

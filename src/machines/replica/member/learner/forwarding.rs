@@ -7,6 +7,7 @@
 //! Some clients count their xids anew on each connection, so a session that comes back may use a cxid twice. The
 //! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
 //! order, and those of another member's connection come before the leader confirms the session's move to this one.
+//! Only their refusals can come later (rule O8).
 //! When the session moves away, the logged move ends its connection here. Where no move is logged, `matching.rs` does.
 
 use bytes::Bytes;
