@@ -128,7 +128,7 @@ impl Replica {
         if self.core.restore.is_under_way() {
             return Err("Another restore is under way");
         }
-        match self.member.as_ref().map_or(self.core.storage.has_landed, |member| member.role.orders()) {
+        match self.member.as_ref().map_or(self.core.storage.has_first_batch, |member| member.role.orders()) {
             true => Ok(()),
             false => {
                 Err("Send the snapshot to the leader only, which gives it to all members; the command leader names it")

@@ -326,7 +326,7 @@ impl Replica {
     /// page cache that was never synced, and a server whose disk cannot be written must not answer at all. A member
     /// decides itself whom it serves.
     pub fn may_serve(&self) -> bool {
-        (self.core.storage.has_landed || self.member.is_some()) && !self.core.storage.failed
+        (self.core.storage.has_first_batch || self.member.is_some()) && !self.core.storage.failed
     }
 
     /// Whether others follow this server, or are about to: their acknowledgements may commit before its own disk has

@@ -1,7 +1,7 @@
 //! The timers of `links.md`, in the order of its table. `distance_ms` is what a timer adds for a far peer: see
 //! `round_trip.rs`.
 
-// The quantities from which the timers derive.
+// The quantities from which most timers derive.
 
 /// A leader pings so often.
 pub const PING_MS: u64 = 50;
@@ -14,7 +14,7 @@ pub const QUIET_MS: u64 = PING_MS + RETRANSMIT_MS;
 
 // A learner and its leader.
 
-/// A longer time between two ticks was a pause of this server, and counts as nobody's silence.
+/// One tick adds no more to a peer's silence. The rest was a pause of this server.
 pub const OWN_PAUSE_MS: u64 = 3 * PING_MS;
 /// Late pings raise the leader's timeout no higher.
 pub const LATE_PINGS_TIMEOUT_MS: u64 = 4 * QUIET_MS;

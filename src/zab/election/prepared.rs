@@ -61,9 +61,11 @@ impl Prepared {
     fn is_ensemble_new(&self, me: ServerId, view: &View, has_waited: bool) -> bool {
         let shows = |id: ServerId, data: VoterData| self.voters.get(&id) == Some(&data);
         let is_prepared = |id: ServerId| id == me || shows(id, VoterData::Prepared);
+        // Rule R2.
         if view.voters().all(|id| is_prepared(id) || shows(id, VoterData::Unwritten)) {
             return true;
         }
+        // Rule R3.
         has_waited && view.has_quorum_of(is_prepared) && !view.voters().any(|id| shows(id, VoterData::Served))
     }
 }

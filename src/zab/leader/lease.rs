@@ -175,6 +175,7 @@ impl Leader {
         let queued = self.lease.last_expiry_that(is_queued);
         let (server, (told, least_age_ms)) = (learner.server, self.learners.overtake(link, queued));
         let age_ms = age_ms.max(least_age_ms);
+        // Rule L7.
         let is_untold = |zxid: Zxid| zxid > told;
         let is_behind_expiry = is_untold(self.lease.last_expiry);
         let expiries = &self.lease.expiries;

@@ -26,6 +26,7 @@ impl Leader {
         self.undialable = voters;
     }
 
+    /// Rule P5.
     fn can_dial(&self, voter: ServerId) -> bool {
         !(self.undialable.contains(&voter) && mark("a successor can be dialled"))
     }

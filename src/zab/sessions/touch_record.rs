@@ -242,6 +242,7 @@ impl TouchRecord {
                 || !(ensemble.is_quorum)(&|id| complete_at(id).is_some() || !term.summaries.contains_key(&id)))
             && mark("a record begins with a touch of every session")
         {
+            // Rule E6.
             for (session, opened_ms) in table.iter() {
                 self.touch(session, table.longest_timeout_ms(session).unwrap_or(0).max(opened_ms), now);
             }
@@ -250,7 +251,7 @@ impl TouchRecord {
     }
 
     /// Marks the record complete at `to`. After a long quorum outage since `from`, moves the touches later by its
-    /// length.
+    /// length (rule E5).
     fn skip_gap(&mut self, from: i64, to: i64) {
         self.coverage.complete_at = Some(to);
         if to - from > GAP_MS_MAX && mark("an outage is nobody's silence") {

@@ -30,7 +30,7 @@ impl Core {
         self.telemetry.on_request();
         if self.sessions.client_of(submit.session) != Some(submit.origin) {
             // Expired, closed, or moved to another connection (parity SE-21): no answer, an end.
-            return self.answer(submit.origin, AnswerKind::Hangup);
+            return self.answer_after_commit(submit.origin, AnswerKind::Hangup);
         }
         self.order(submit, Ok(()), now);
     }
@@ -48,7 +48,7 @@ impl Core {
             // promises here.
             Request::Sync { .. } => {
                 let body = sync_echo(&submit.body);
-                self.answer(submit.origin, AnswerKind::Reply { xid: submit.xid, error: None, body });
+                self.answer_after_commit(submit.origin, AnswerKind::Reply { xid: submit.xid, error: None, body });
             }
             Request::CloseSession => {
                 self.close_session(submit.session, submit.xid, now);
@@ -209,7 +209,7 @@ impl Core {
     }
 
     /// Queues an answer behind everything proposed so far, so that answers keep the order of their questions.
-    pub fn answer(&mut self, to: Origin, kind: AnswerKind) {
+    pub fn answer_after_commit(&mut self, to: Origin, kind: AnswerKind) {
         let entry = self.answer_entry(to, kind);
         self.waiting.push(entry);
     }

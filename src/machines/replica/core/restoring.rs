@@ -39,7 +39,7 @@ impl Restore {
 impl Core {
     /// The clients that a standalone server serves.
     pub fn service(&self) -> Service {
-        if self.storage.has_landed && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
+        if self.storage.has_first_batch && !self.restore.is_under_way() { Service::Everybody } else { Service::Nobody }
     }
 
     pub fn tell_service(&self, out: &mut Effects) {

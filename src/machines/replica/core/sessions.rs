@@ -42,7 +42,7 @@ impl Core {
             return self.open_session(origin, timeout_ms, now);
         }
         if !self.sessions.table.touch(session, self.sessions.clock.now(), timeout_ms) {
-            return self.answer(origin, AnswerKind::Refused);
+            return self.answer_after_commit(origin, AnswerKind::Refused);
         }
         self.grant(connect);
     }
@@ -51,7 +51,7 @@ impl Core {
     pub fn grant(&mut self, connect: &Connect) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
         self.give_session(session, Owner::Conn(origin));
-        self.answer(origin, AnswerKind::Granted { session, timeout_ms });
+        self.answer_after_commit(origin, AnswerKind::Granted { session, timeout_ms });
     }
 
     /// Closes the connection of a request because too much waits for the disk: a disk that hangs must not fill the
@@ -89,7 +89,7 @@ impl Core {
         if let Some(Owner::Conn(before)) = self.sessions.table.owner(session)
             && owner != Owner::Conn(before)
         {
-            self.answer(before, AnswerKind::Hangup);
+            self.answer_after_commit(before, AnswerKind::Hangup);
         }
         self.sessions.table.set_owner(session, Some(owner));
     }

@@ -27,7 +27,7 @@ pub struct Storage {
     /// Files that a start could not read, until there is a lineage to take their place.
     pub(super) unreadable: Option<Unreadable>,
     /// The first batch of this start is on disk.
-    pub has_landed: bool,
+    pub has_first_batch: bool,
     /// The disk failed: nothing is proposed or acknowledged any more.
     pub failed: bool,
     /// How many files must reach the disk before the journal's next batch.
@@ -63,7 +63,7 @@ impl Storage {
             can_rewind: false,
             rewinding: None,
             unreadable,
-            has_landed: false,
+            has_first_batch: false,
             failed: false,
             files_before_next_batch: 0,
         }
@@ -81,6 +81,11 @@ impl Storage {
             self.journal.seal_when_idle(now.mono, &mut out.disk);
         }
     }
+
+    /// Whether a file, such as a list of servers, must reach the disk before the next batch.
+    pub fn awaits_files(&self) -> bool {
+        self.files_before_next_batch > 0
+    }
 }
 
 impl DiskHandler<'_> {
@@ -92,7 +97,7 @@ impl DiskHandler<'_> {
             durable.through() <= self.zxids.proposed || !self.storage.lineage.is_same(),
             "only proposals are ever written"
         );
-        self.storage.has_landed = true;
+        self.storage.has_first_batch = true;
         self.telemetry.slow.durable.reach(durable.through(), now.mono);
         self.telemetry.on_landed(now, self.settings.slow_sync_ms);
         durable

@@ -87,7 +87,7 @@ impl Member {
         turn.core.sessions.clock.advance(turn.now.mono);
         self.handle(turn, |member, cx| member.route_peer_news(news, cx));
         if let PeerNews::EpochWritten { .. } | PeerNews::ListsWritten = news {
-            self.handle(turn, Member::look_when_at_rest);
+            self.handle(turn, Member::end_rest_when_ready);
         }
     }
 
@@ -103,7 +103,7 @@ impl Member {
         turn.core.disk().land(batch, turn.now);
         self.stalls.on_batch_landed();
         self.handle(turn, |member, cx| on_durable(&mut member.role, &member.ensemble.tuning, cx));
-        self.handle(turn, Member::look_when_at_rest);
+        self.handle(turn, Member::end_rest_when_ready);
         self.handle(turn, |member, cx| {
             member.end_epoch_when_done(cx);
             cx.core.storage.close_durable_snapshot(cx.out);
@@ -143,7 +143,7 @@ impl Member {
             for link in member.links.overdue(member.ensemble.settings.init_ms(), cx.now.mono) {
                 member.close_link(link, cx.out); // An early learner of a server that was not elected.
             }
-            member.look_when_at_rest(cx);
+            member.end_rest_when_ready(cx);
         });
         self.handle(turn, |member, cx| {
             member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now.mono);
@@ -164,7 +164,7 @@ impl Member {
     /// The state that [`Effects::reload`] asked for has been read.
     pub fn on_reloaded(&mut self, reloaded: ReloadResult, turn: &mut Turn<'_>) {
         self.handle(turn, |member, cx| member.reload(reloaded, cx));
-        self.handle(turn, Member::look_when_at_rest);
+        self.handle(turn, Member::end_rest_when_ready);
     }
 
     /// The driver has carried a [`RewindOrder`](crate::replica::RewindOrder) out.
@@ -175,7 +175,7 @@ impl Member {
                 handler.finish_truncation(cx);
             }
         });
-        self.handle(turn, Member::look_when_at_rest);
+        self.handle(turn, Member::end_rest_when_ready);
     }
 
     /// News of the free space on the disk.
@@ -237,7 +237,9 @@ impl Member {
             let Core { telemetry, zxids, .. } = &mut *turn.core;
             telemetry.ack_timer.on_turn_end(leader, zxids.proposed, turn.now.mono, &mut telemetry.metrics);
         }
-        if !self.data.is_unadopted(&self.ensemble.settings, turn.core) && !self.ensemble.voting.is_tree_tainted() {
+        if !self.data.is_log_ahead_of_epoch(&self.ensemble.settings, turn.core)
+            && !self.ensemble.voting.is_tree_tainted()
+        {
             turn.core.disk().start_due_snapshot(self.data.snapshot_epoch(&self.role).0, turn.now, turn.out);
         }
         turn.core.disk().open_waiting_snapshot(turn.now, turn.out);

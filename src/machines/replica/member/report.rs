@@ -70,7 +70,7 @@ impl Member {
             _ => (None, self.clients.requests.outstanding_count() as u64),
         };
         let (leader, observers) = match &self.role {
-            Role::Following(following) => (Some(following.leader()), following.observer_count()),
+            Role::Following(following) => (Some(following.source()), following.observer_count()),
             _ => (None, None),
         };
         let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;

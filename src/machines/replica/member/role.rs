@@ -129,12 +129,12 @@ pub struct Departure {
 }
 
 impl Departure {
-    /// The cause is not in this server, so its clients may wait for the next leader.
+    /// The clients may wait here for the next leader, as when a leader or a link has failed.
     pub fn holding_clients(why: impl Into<String>) -> Departure {
         Departure { why: why.into(), may_hold_clients: true }
     }
 
-    /// This server's disk or data is at fault, or in doubt. Its clients should try another member.
+    /// The clients should try another member, as when this server's data is in doubt.
     pub fn dropping_clients(why: impl Into<String>) -> Departure {
         Departure { why: why.into(), may_hold_clients: false }
     }

@@ -39,7 +39,7 @@ use super::events::Context;
 use super::handlers::{FollowHandler, LeadHandler};
 use super::leader::answer_when_confirmed;
 use super::leader::learner_sync::LearnerSync;
-use super::learner::sync::DigestCheck;
+use super::learner::digests::DigestCheck;
 use super::role::{Departure, Master, Role};
 use super::writers;
 use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID};
@@ -51,7 +51,8 @@ impl Member {
             return; // The connection is being closed; an unanswered request is an honest "maybe".
         }
         let session = submit.session;
-        if session == SessionId::NONE {
+        let is_barrier = session == SessionId::NONE;
+        if is_barrier {
             return self.clients.barriers.on_asked(&submit, &mut self.role, &mut self.clients.requests, cx);
         }
         cx.core.telemetry.on_request();
@@ -252,7 +253,7 @@ impl FollowHandler<'_> {
 
         let is_apache = || self.ensemble.leader_ability(&self.following.learner) == Ability::PlainZab;
         let mut without_digest = None;
-        match self.following.sync.check_digest(zxid, digest, is_apache, cx.core, cx.now.mono) {
+        match self.following.digests.check(zxid, digest, is_apache, cx.core, cx.now.mono) {
             DigestCheck::Agrees => {}
             DigestCheck::Tolerated => txn::encode(without_digest.insert(Vec::new()), &header, &txn, None),
             DigestCheck::Disputed => {
@@ -284,7 +285,7 @@ impl FollowHandler<'_> {
         let record = without_digest.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
         cx.core.tree.checkpoint(zxid);
-        if self.ensemble.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Apart) {
+        if self.ensemble.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::DiffersFromDisk) {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);
@@ -307,7 +308,7 @@ pub fn on_durable(role: &mut Role, tuning: &Tuning, cx: &mut Context<'_>) {
         }
     }
     if let Role::Following(following) = role {
-        following.sync.ack_when_durable(&mut following.learner, cx);
+        following.sync.persist_then_ack(&mut following.learner, cx);
     }
 }
 
@@ -340,6 +341,7 @@ impl FollowHandler<'_> {
     }
 
     /// (9) `zxid` is committed.
+    #[inline]
     pub fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), Departure> {
         let designated = self.following.take_designated();
         if !self.following.advance_committed(zxid) {

@@ -1,4 +1,4 @@
-//! Session expiry on the leader (`zab/sessions.md`, rules E1 to E6).
+//! Session expiry on the leader (`zab/sessions.md`, rules E1 and E2). [`TouchRecord`] has rules E3 to E6.
 
 use std::collections::BTreeMap;
 
@@ -67,7 +67,7 @@ impl Expiry {
             }
             // On a time line where now is 0.
             let ago = |ms: u64| -(ms as i64);
-            let served_until = self.unreported_service_ms(session, owner, learners).map(ago);
+            let served_until = self.ms_since_possible_service(session, owner, learners).map(ago);
             earliest_expiry(ago(silent_ms), KnownTo::Leader { unleased_ms }, served_until, timeout_ms) >= 0
         });
         // Rule E4: the sessions that have been silent since an earlier epoch.
@@ -79,7 +79,7 @@ impl Expiry {
     }
 
     /// Rule E1: how long ago a silent member may last have served the session. `None` if its member still reports.
-    fn unreported_service_ms(&self, session: SessionId, owner: Option<Owner>, learners: &Learners) -> Option<u64> {
+    fn ms_since_possible_service(&self, session: SessionId, owner: Option<Owner>, learners: &Learners) -> Option<u64> {
         match (owner, self.claims.get(&session)) {
             (Some(Owner::Conn(_)), _) => None,
             (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),

@@ -61,7 +61,8 @@ impl Grants {
         }
         self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
         let is_due = |grant: &mut Grant| {
-            !(quorum_confirmed_at <= grant.since && mark("an early grant waits for a quorum"))
+            let awaits_quorum = quorum_confirmed_at <= grant.since && mark("an early grant waits for a quorum");
+            !awaits_quorum
                 && cx.now.mono.millis_since(grant.since) >= WAIT_MS
                 && mark("a reconnection waits for no disk")
         };

@@ -1,108 +1,47 @@
-//! Requests wait while no leader can order them, and then go on in their order (`zab/sessions.md`, "The hold").
+//! Between two epochs a member keeps its clients connected (`zab/sessions.md`, "The hold").
 //!
 //! A member that is in an epoch again has every transaction of its earlier requests that will ever count. So a request
 //! is either answered from there, or submitted anew. Shards go on in the same committed stream, so no watch event is
 //! lost, and they serve on their lease as at any time.
 
-use std::collections::BTreeSet;
-
 use ringkeeper_state::mail::metrics::Extra;
-use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{Epoch, Instant, LinkId, Origin, SessionId, Zxid};
+use ringkeeper_state::mail::{AnswerKind, Service};
+use ringkeeper_wire::base::{Epoch, Instant, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::MasterEffect;
 use ringkeeper_zab::detector::timers;
 use ringkeeper_zab::sessions::{Ability, Hold};
 
 use super::Clients;
 use super::moves::Doubt;
-use super::requests::{Handshake, Request, Requester, State, is_barrier};
+use super::queue::Queued;
+use super::requests::{State, is_barrier};
 use crate::replica::core::Core;
 use crate::replica::member::Member;
 use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::epoch_change::plan::EpochChange;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
-use crate::replica::member::learner::forwarding::timeout_of_creation;
 use crate::replica::member::role::Role;
 
-/// A request that waits. Shards and learners limit how many they have under way.
-pub enum Queued {
-    /// From a shard.
-    Mail(ToReplica),
-    /// From a learner of this leader.
-    Forwarded(LinkId, MasterEffect),
-    /// A local session that is to become global, with its timeout.
-    Upgrade(SessionId, i32),
-}
-
-impl Queued {
-    /// The form in which an unanswered request is submitted again. `None` for barriers and the requests of observers,
-    /// which their senders repeat.
-    fn of(request: Request) -> Option<Queued> {
-        let connect = |origin, session, timeout_ms| {
-            Some(Queued::Mail(ToReplica::Connect(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })))
-        };
-        match request {
-            Request::Write(it, _) if it.origin == Origin::ELSEWHERE => {
-                Some(Queued::Upgrade(it.session, timeout_of_creation(&it)))
-            }
-            Request::Write(it, _) if it.op == OpCode::CreateSession => {
-                connect(it.origin, SessionId::NONE, timeout_of_creation(&it))
-            }
-            Request::Write(it, _) | Request::Sync(it) if !is_barrier(it.origin) => {
-                Some(Queued::Mail(ToReplica::Submit(it)))
-            }
-            Request::Handshake(Handshake { session, requester: Requester::Client(origin), timeout_ms, .. }) => {
-                connect(origin, session, timeout_ms)
-            }
-            _ => None,
-        }
-    }
-}
-
 impl Member {
-    /// Whether a new request has to wait.
-    #[inline]
-    pub(in super::super) fn holds_requests(&self, now: Instant) -> bool {
-        !self.clients.queued.is_empty() || self.lacks_leader(now)
-    }
-
-    #[inline]
-    pub(in super::super) fn lacks_leader(&self, now: Instant) -> bool {
-        if self.clients.hold.is_some() || self.epoch_change.is_planned() {
-            return true;
-        }
-        match &self.role {
-            Role::Following(following) => following.suspicion.since().is_some() && following.is_live(),
-            // A leader that has stood still may have been replaced.
-            Role::Leading(leader) => {
-                self.false_alarms.has_paused_since(leader.led(), now)
-                    && leader.is_established()
-                    && mark("a leader orders nothing after a pause")
-            }
-            Role::Resting | Role::Looking => false,
-        }
-    }
-
     /// The hold for the role that is about to end. It is over at once if the clients cannot wait for an election.
-    pub(in super::super) fn take_hold(&mut self, cx: &Context<'_>) -> Hold {
+    pub(in super::super) fn take_or_begin_hold(&mut self, cx: &Context<'_>) -> Hold {
         if let Some(hold) = self.clients.hold.take() {
             return hold;
         }
         if let Role::Following(following) = &self.role {
-            let first = self.clients.first_epoch_for_learner(following, &self.ensemble, cx.core);
+            let first_epoch = self.clients.first_epoch_for_learner(following, &self.ensemble, cx.core);
             let waits_since = following.suspicion.since().unwrap_or(cx.now.mono);
-            return self.clients.new_hold(following.epoch(), first, waits_since, &self.ensemble, cx.now.mono);
+            return self.clients.new_hold(following.epoch(), first_epoch, waits_since, &self.ensemble, cx.now.mono);
         }
         let is_busy = self.stalls.is_stalled()
             || self.ensemble.membership.parked().is_some()
             || cx.core.restore.is_under_way()
             || self.ensemble.voting.has_appointment();
         let lost = self.data.epochs.current();
-        let first = (!is_busy && mark("a deposed leader holds its clients")).then(|| lost.next());
-        self.clients.new_hold(lost, first, cx.now.mono, &self.ensemble, cx.now.mono)
+        let first_epoch = (!is_busy && mark("a deposed leader holds its clients")).then(|| lost.next());
+        self.clients.new_hold(lost, first_epoch, cx.now.mono, &self.ensemble, cx.now.mono)
     }
 
     pub(in super::super) fn tick_hold(&mut self, cx: &mut Context<'_>) {
@@ -126,7 +65,8 @@ impl Member {
         if !is_planned {
             cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
         }
-        self.clients.moves.disconnect_doubtful(if is_planned { Doubt::Moved } else { Doubt::Unknown }, cx);
+        // The leader of a planned epoch knows where each session is, so only certain moves count there.
+        self.clients.moves.disconnect_with_doubt_at_least(if is_planned { Doubt::Moved } else { Doubt::Unknown }, cx);
         if let Role::Following(following) = &mut self.role {
             self.clients.leases.claim_sessions(
                 following,
@@ -143,70 +83,24 @@ impl Member {
             self.clients.barriers.confirm_again(leader, cx);
         }
     }
-
-    /// Submits all queued requests in their order. `closed`: connections that have closed before the wait.
-    #[cold]
-    pub(in super::super) fn resume(&mut self, mut closed: BTreeSet<Origin>, cx: &mut Context<'_>) {
-        let queued = std::mem::take(&mut self.clients.queued);
-        for request in &queued {
-            if let Queued::Mail(ToReplica::Gone { origin, .. }) = request {
-                closed.insert(*origin);
-            }
-        }
-        for request in queued {
-            match request {
-                Queued::Mail(mail) if is_abandoned(&mail, &closed) => {}
-                Queued::Mail(mail) => self.route_mail(mail, cx),
-                Queued::Upgrade(session, timeout_ms) if self.clients.local().is_upgrading(session) => {
-                    self.clients.submit_upgrade(session, timeout_ms, &mut self.role, cx);
-                }
-                Queued::Upgrade(..) => {} // Nobody waits for that session.
-                Queued::Forwarded(link, effect) => {
-                    // A learner that has lost its link asks again on the next one.
-                    if matches!(&self.role, Role::Leading(leader) if leader.learners().has(link)) {
-                        self.on_master_effect(effect, cx);
-                    }
-                }
-            }
-        }
-    }
-
-    /// The upgrade of this local session is in the log, so the handshakes that have waited for it go on.
-    #[cold]
-    pub(in super::super) fn resume_handshakes(&mut self, session: SessionId, cx: &mut Context<'_>) {
-        while let Some(handshake) = self.clients.requests.take_handshake(session, State::Held) {
-            if let Some(Queued::Mail(mail)) = Queued::of(Request::Handshake(handshake)) {
-                self.route_mail(mail, cx);
-            }
-        }
-    }
-}
-
-/// Rule O7. The client of a closed connection may have a newer one, or a successor that has written since.
-fn is_abandoned(mail: &ToReplica, closed: &BTreeSet<Origin>) -> bool {
-    match mail {
-        ToReplica::Connect(connect) => closed.contains(&connect.origin) && mark("an abandoned handshake is dropped"),
-        ToReplica::Submit(submit) => {
-            closed.contains(&submit.origin)
-                && submit.op != OpCode::CloseSession
-                && mark("an abandoned write is dropped")
-        }
-        _ => false,
-    }
 }
 
 impl Clients {
     /// The first epoch in which a learner's clients may go on after this link; `None` if they must be disconnected.
     fn first_epoch_for_learner(&self, following: &Following, ensemble: &Ensemble, core: &Core) -> Option<Epoch> {
         let ability = ensemble.leader_ability(&following.learner);
-        let logs_moves =
-            ability >= Ability::LogsMoves && (following.has_lease || mark("a leader is lost before its first lease"));
+        let logs_moves = ability >= Ability::LogsMoves;
+        // The ability may be known from an earlier link, so no lease is needed. Tests take that away with two marks.
+        if !following.has_lease && logs_moves && !mark("a leader is lost before its first lease") {
+            return None;
+        }
         // An observer master keeps the sessions of a lost observer alive, but only those that it has seen come.
         let has_master = ensemble.settings.observer && ensemble.settings.observer_master_port.is_some();
         if !logs_moves || has_master {
             return None;
         }
         // The leader ends the old link before it takes the new one, if it can tell that both are of one server.
+        // Observers without an id all register as -1 or `i64::MAX`.
         let has_own_id = (0..i64::MAX).contains(&self.me.0);
         // The leader may keep a reconfiguration for a while without ordering it, and would get it twice.
         let awaits_reconfig =
@@ -219,11 +113,11 @@ impl Clients {
         Some(if can_rejoin { following.epoch() } else { following.epoch().next() })
     }
 
-    /// `first`: the first epoch in which the clients may go on, if there is any.
+    /// `first_epoch`: the first epoch in which the clients may go on, if there is any.
     fn new_hold(
         &self,
         lost: Epoch,
-        first: Option<Epoch>,
+        first_epoch: Option<Epoch>,
         waits_since: Instant,
         ensemble: &Ensemble,
         now: Instant,
@@ -233,7 +127,7 @@ impl Clients {
             && mark("clients are held for any later epoch");
         let last = if can_skip { Epoch(i64::MAX) } else { lost.next() };
         let keeps_serving = self.service == Service::Everybody && !self.is_shutting_down();
-        let epochs = if keeps_serving { first.map(|first| first..=last) } else { None };
+        let epochs = if keeps_serving { first_epoch.map(|first| first..=last) } else { None };
         // Invariant 38.
         let sync_limit_end = self.leases.quorum_confirmed_at().plus_ms(ensemble.settings.sync_ms());
         let until = waits_since.plus_ms(ensemble.tuning.hold_ms).min(sync_limit_end);
@@ -245,6 +139,7 @@ impl Clients {
         self.requests.on_role_ended(cx.core);
         // No quorum will confirm these answers any more.
         let unconfirmed = cx.core.waiting.take_unconfirmed();
+        // The lost leader answers no more syncs. One that a committed write has followed is answered before that write.
         cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(cx.core.zxids.committed));
         for answer in unconfirmed.into_iter().filter(|answer| !is_barrier(answer.to)) {
             cx.core.answer_now(answer.to, AnswerKind::Hangup, cx.out);
@@ -257,18 +152,19 @@ impl Clients {
                 tracing::warn!(
                     code = "RK3105",
                     why,
-                    "no leader was elected in time: disconnecting the waiting clients"
+                    "the wait for a leader is given up: disconnecting the waiting clients"
                 );
             }
             self.disconnect_all(epoch_change, cx);
         }
     }
 
-    /// `epoch` begins, and the shards are about to get the end of the last one.
+    /// `epoch` begins, and the shards are about to get the end of the last one. Gives the hold up unless it leads there.
     pub fn check_hold(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
             return self.give_up_hold("the journal does not tell what its clients did meanwhile", epoch_change, cx);
         }
+        // As in `keep_requests`: the new epoch commits all writes in the log.
         cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(Zxid(i64::MAX)));
     }
 }

@@ -24,12 +24,18 @@ use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
 use crate::replica::{EnsembleSettings, Replica};
 
+/// A request for a lease, and its answer, travel as the REVALIDATE of this session.
+pub const LEASE_REQUEST: SessionId = SessionId::NONE;
+
 /// An Apache leader has no leases, and counts each request as a client's handshake. So a learner asks only as often as
 /// its shortest session timeout requires.
 const APACHE_EVERY_MS_MAX: u64 = 250;
 const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
 
-/// The limit on unanswered lease requests, and on unshared reports.
+/// As [`Lease::reported`]: the beginning of time.
+const NO_TOUCH_ACKNOWLEDGED: Instant = Instant(0);
+
+/// The limit on unanswered lease requests, and on earlier reports that await a quorum.
 const UNANSWERED_MAX: usize = 256;
 
 /// A member's lease state, which survives role changes.
@@ -41,11 +47,18 @@ pub struct Leases {
     /// The last time at which a quorum is known to have followed the leader. The shards have been told.
     quorum_confirmed_at: Instant,
     /// For each shard: the time up to which a quorum has its touches.
-    shared_through: Vec<Instant>,
-    /// Past values of `reported_through`, each with a time at which the leader had those touches. An entry becomes
-    /// shared when a quorum is confirmed at or after that time.
-    unshared: VecDeque<(Instant, Vec<Instant>)>,
+    at_quorum_through: Vec<Instant>,
+    /// Oldest first.
+    awaiting_quorum: VecDeque<Report>,
     pub touches: TouchRecord,
+}
+
+/// Touches that have reached the leader. It relays them ahead of its pings, so a quorum has them once it is confirmed
+/// at `leader_had_at` or later.
+struct Report {
+    leader_had_at: Instant,
+    /// A past value of [`Leases::reported_through`].
+    through: Vec<Instant>,
 }
 
 /// The requests for a lease on one link to the leader.
@@ -77,8 +90,8 @@ impl Leases {
             reported_through: vec![now; usize::from(shard_count)],
             shortest_timeout_ms: None,
             quorum_confirmed_at: Instant::default(),
-            shared_through: vec![now; usize::from(shard_count)],
-            unshared: VecDeque::new(),
+            at_quorum_through: vec![now; usize::from(shard_count)],
+            awaiting_quorum: VecDeque::new(),
             touches: TouchRecord::new(me, now),
         }
     }
@@ -110,7 +123,7 @@ impl Leases {
         following.is_live() && waited_ms >= interval_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
     }
 
-    /// Reports all touched sessions and requests a lease, on behalf of `observer` if given.
+    /// Reports all touched sessions, and requests a lease, on behalf of `observer` if given.
     pub fn request(
         &self,
         observer: Option<LinkId>,
@@ -134,16 +147,14 @@ impl Leases {
         let terms = Terms {
             age_ms: now.millis_since(self.all_reported_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
             is_mixed: observers.is_some_and(|it| it.are_mixed()),
-            is_behind_expiry: false,
             identity,
-            logs_moves: false,
             awaits_moves: !settings.observer && observers.is_none(),
-            takes_back: false,
             shares_touches: true,
             priority: following.lease_requests.priority,
             reached_voters: following.lease_requests.reached_voters,
             has_keeper_writes: true,
             asks_to_lead: std::mem::take(&mut following.lease_requests.asks_to_lead),
+            ..Terms::default()
         };
         following.lease_requests.unanswered.push_back(LeaseRequest {
             at: now,
@@ -168,12 +179,12 @@ impl Leases {
         let Some(LeaseRequest { at, through, observer }) = following.lease_requests.unanswered.pop_front() else {
             return;
         };
-        ensemble.voting.on_answer(following.leader(), cx.now.mono.micros_since(at));
-        // An Apache server answers while it believes that it leads. The next leader waits out that time.
+        ensemble.voting.on_answer(following.source(), cx.now.mono.micros_since(at));
+        // Apache's answer has no terms, and counts as a quorum's: the next leader waits for as long as Apache may answer.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
-        // An Apache observer master forwards the request at once, but touches only every half tick.
-        let is_via_master = following.leader() != ensemble.voting.leader();
+        // An Apache observer master forwards the request at once, but touches only every half tick. An eighth is the margin.
+        let is_via_master = following.source() != ensemble.voting.leader();
         let lag_ms = if is_via_master && is_apache { ensemble.settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer
             && let Some(master) = following.master()
@@ -181,27 +192,33 @@ impl Leases {
             cx.steps.master(|out| master.grant(link, terms, expiring.as_deref(), out));
         }
         self.quorum_confirmed_at = self.quorum_confirmed_at.max(at.minus_ms(terms.age_ms));
-        // Until the leader relays, no quorum has complete records, and the next leader would restart all timeouts.
-        if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
-            let confirmed_at = self.quorum_confirmed_at;
-            let shared = through.iter().map(|through| confirmed_at.min(*through)).collect();
-            self.unshared = VecDeque::from([(confirmed_at, shared)]);
-        }
-        // An age of 0 means that the leader and this member form a quorum.
-        let at_leader = if terms.age_ms == 0 { at } else { cx.now.mono };
-        self.unshared.truncate(UNANSWERED_MAX);
-        self.unshared.push_back((at_leader, through.clone()));
+        self.await_quorum(&through, terms, at, cx.now.mono);
         // The summary must include every touch that the shards received under earlier leaders.
         let first_asked_at = *following.lease_requests.first_asked_at.get_or_insert(at);
         if self.all_reported_through() > first_asked_at && !is_apache && !is_via_master {
             cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
         }
         // Rule L7: a lease that cannot name the expiring sessions acknowledges no touch.
-        let Some(expiring) = expiring else { return self.tell_shards(|_| Instant::default(), service, cx) };
+        let Some(expiring) = expiring else { return self.tell_shards(|_| NO_TOUCH_ACKNOWLEDGED, service, cx) };
         if !expiring.is_empty() {
             disconnect_expiring(&expiring, cx);
         }
         self.tell_shards(|shard| through[shard].minus_ms(lag_ms), service, cx);
+    }
+
+    /// The leader has the touches up to `through`, which were sent at `asked_at`. Notes when a quorum will have them.
+    fn await_quorum(&mut self, through: &[Instant], terms: Terms, asked_at: Instant, now: Instant) {
+        // The exception of rule L3. Until the leader relays, the next leader would restart all timeouts anyway. So the
+        // touches up to the last confirmation wait for nothing; the later ones wait as usual, below.
+        if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
+            let confirmed_at = self.quorum_confirmed_at;
+            let earlier = through.iter().map(|through| confirmed_at.min(*through)).collect();
+            self.awaiting_quorum = VecDeque::from([Report { leader_had_at: confirmed_at, through: earlier }]);
+        }
+        // An age of 0 means that the leader and this member form a quorum.
+        let leader_had_at = if terms.age_ms == 0 { asked_at } else { now };
+        self.awaiting_quorum.truncate(UNANSWERED_MAX);
+        self.awaiting_quorum.push_back(Report { leader_had_at, through: through.to_vec() });
     }
 
     /// On the leader, renews the shards' lease after each quorum confirmation. No report is awaited, because expiry
@@ -215,36 +232,38 @@ impl Leases {
 
     /// This leader has relayed all that its shards have reported.
     pub fn on_relayed(&mut self, now: Instant) {
-        self.unshared.truncate(UNANSWERED_MAX);
-        self.unshared.push_back((now, self.reported_through.clone()));
+        self.awaiting_quorum.truncate(UNANSWERED_MAX);
+        self.awaiting_quorum.push_back(Report { leader_had_at: now, through: self.reported_through.clone() });
     }
 
     pub fn on_role_ended(&mut self) {
-        self.unshared.clear();
+        self.awaiting_quorum.clear();
         self.touches.end_term();
     }
 
     /// The service has changed, so no connection is left. Until the leader has answered, no client gets its session.
     pub fn begin(&mut self, me: ServerId, service: Service, cx: &mut Context<'_>) {
-        self.shared_through.fill(cx.now.mono);
+        self.at_quorum_through.fill(cx.now.mono);
         self.touches.note_contact(me, cx.now.mono);
-        self.tell_shards(|_| Instant::default(), service, cx);
+        self.tell_shards(|_| NO_TOUCH_ACKNOWLEDGED, service, cx);
     }
 
     /// Sends each shard its lease. `reported`: up to when the leader has that shard's touches.
     fn tell_shards(&mut self, reported: impl Fn(usize) -> Instant, service: Service, cx: &mut Context<'_>) {
         assert!(self.quorum_confirmed_at <= cx.now.mono, "a quorum is confirmed for the future");
-        while let Some((_, through)) = self.unshared.pop_front_if(|(at, _)| *at <= self.quorum_confirmed_at) {
-            for (shared, through) in self.shared_through.iter_mut().zip(through) {
-                *shared = through.max(*shared);
+        while let Some(Report { through, .. }) =
+            self.awaiting_quorum.pop_front_if(|report| report.leader_had_at <= self.quorum_confirmed_at)
+        {
+            for (at_quorum, through) in self.at_quorum_through.iter_mut().zip(through) {
+                *at_quorum = through.max(*at_quorum);
             }
         }
         if service != Service::Everybody {
             return;
         }
-        for (shard, shared) in self.shared_through.iter().enumerate() {
+        for (shard, at_quorum) in self.at_quorum_through.iter().enumerate() {
             // Rule L3.
-            let led = self.quorum_confirmed_at.min(shared.plus_ms(UNSHARED_MS_MAX));
+            let led = self.quorum_confirmed_at.min(at_quorum.plus_ms(UNSHARED_MS_MAX));
             let lease = Lease { reported: reported(shard), led };
             cx.out.mail.push((ShardId(shard as u16), ToShard::Lease(lease)));
         }
@@ -253,7 +272,7 @@ impl Leases {
     /// After a learner rejoins with its clients, resends the touches that a quorum may lack. Older touches would
     /// prolong dead clients' sessions. Also resends raised timeouts, which a new leader does not know.
     pub fn claim_sessions(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
-        let since = self.shared_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
+        let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         let is_due = |session| {
             core.sessions
                 .client_of(session)

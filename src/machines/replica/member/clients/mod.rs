@@ -4,9 +4,10 @@
 pub mod barriers;
 pub mod expiry;
 pub mod grants;
-pub mod hold;
+mod hold;
 pub mod leases;
 pub mod moves;
+pub mod queue;
 mod read_only;
 pub mod requests;
 mod routing;
@@ -24,9 +25,9 @@ use ringkeeper_zab::{Leader, View};
 use self::barriers::Barriers;
 use self::expiry::Expiry;
 use self::grants::Grants;
-use self::hold::Queued;
 use self::leases::Leases;
 use self::moves::Moves;
+use self::queue::Queued;
 use self::requests::Requests;
 use self::shutdown::Shutdown;
 use super::epoch_change::plan::EpochChange;
@@ -172,7 +173,7 @@ impl Clients {
     pub fn note_contacts(&mut self, role: &Role, view: &View, now: Instant) {
         let (leader, learners) = match role {
             Role::Leading(leader) => (None, Some(leader.learners())),
-            Role::Following(following) => (following.knows_epoch().then(|| following.leader()), following.observers()),
+            Role::Following(following) => (following.knows_epoch().then(|| following.source()), following.observers()),
             Role::Resting | Role::Looking => return,
         };
         let links = learners.into_iter().flat_map(|it| it.servers().chain(it.lingering_links()));

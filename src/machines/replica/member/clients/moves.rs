@@ -78,7 +78,7 @@ impl Moves {
     }
 
     /// A new epoch has begun. Disconnects the sessions with at least this doubt.
-    pub fn disconnect_doubtful(&mut self, least: Doubt, cx: &mut Context<'_>) {
+    pub fn disconnect_with_doubt_at_least(&mut self, least: Doubt, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         let is_over =
             |session: &SessionId, doubt: &mut Doubt| *doubt >= least || core.sessions.client_of(*session).is_none();

@@ -8,7 +8,7 @@
 //!
 //! The mode changes nothing. Its sessions are local ones and end with it; no transaction is made, no zxid moves, and
 //! the answers go to the shards beside whatever waits for a commit (spec: quorum 25 T-6, invariant 22). A member that
-//! has no vote (its disk is damaged, prepared from a backup, or empty and not trusted) shows nothing.
+//! has no vote (its disk is damaged, prepared from a backup, or known to be lost) shows nothing.
 //!
 //! Source: ZK: ReadOnlyZooKeeperServer, QuorumPeer.run.
 

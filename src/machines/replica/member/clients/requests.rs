@@ -6,6 +6,7 @@
 //!   leader:   Ordered ---------- deposed -----------'   (a sync becomes Sent)
 //! ```
 //!
+//! A handshake may be `Held` before it is sent, and a sent sync may be `Overtaken`.
 //! What is `Sent` when the member is in an epoch again was never ordered, and is submitted anew (`hold.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -62,9 +63,10 @@ pub enum State {
     /// A handshake that waits until the upgrade of its session is in the log.
     Held,
     Sent,
-    /// A sync behind which this write has been proposed. If the leader is lost, its answer is due before that write.
+    /// A sync, after which a write of this member was proposed with this zxid. If the leader is lost, the sync is
+    /// answered here, before that write.
     Overtaken(Zxid),
-    /// By this server. The answer has this place in the release queue.
+    /// Ordered by this server as the leader, with the place of its answer in the queue of answers that await commits.
     Ordered(Zxid, u64),
     Proposed(Zxid),
     Done,
@@ -84,6 +86,7 @@ const SWEEP_AT_MIN: usize = 1024;
 pub struct Requests {
     entries: VecDeque<Entry>,
     last_id: RequestId,
+    /// The length of `entries` after the last sweep.
     swept_len: usize,
     // Indexes of what the leader has yet to answer. Zab's packets carry no id: each queue is answered in its order.
     writes: BTreeMap<SessionId, VecDeque<RequestId>>,
@@ -206,6 +209,7 @@ impl Requests {
         }
         self.swept_len = self.swept_len.min(self.entries.len());
         if self.entries.len() > SWEEP_AT_MIN.max(2 * self.swept_len) {
+            // A `Closed` entry matters only while its connection has an unfinished request (rule O7).
             let mut waiting = BTreeSet::new();
             self.entries.retain(|entry| {
                 match entry.request {
@@ -258,7 +262,7 @@ impl Requests {
     }
 
     /// The proposals behind `to` are truncated, and these answers with them. Returns the connections that have lost an
-    /// answer which no request here will bring again.
+    /// answer which no request here will bring again (rule O6).
     pub fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
         let mut again = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {

@@ -6,7 +6,7 @@ use ringkeeper_wire::base::{AuthIds, SessionId, Xid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::peer::Forwarded;
 
-use super::hold::Queued;
+use super::queue::Queued;
 use super::requests::{Request, State};
 use super::sessions::disconnect;
 use super::shutdown::Shutdown;

@@ -178,7 +178,7 @@ impl Clients {
                 let sync = Submit { body: body.into(), ids: Default::default(), ..submit.clone() };
                 self.requests.send(Request::Sync(sync), &mut following.learner, cx);
             }
-            _ => cx.core.answer(origin, kind),
+            _ => cx.core.answer_after_commit(origin, kind),
         }
     }
 
@@ -248,7 +248,7 @@ impl Clients {
 /// Closes a client's connection without an answer: on the leader behind its earlier answers, elsewhere at once.
 pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
     if role.orders() {
-        cx.core.answer(origin, AnswerKind::Hangup);
+        cx.core.answer_after_commit(origin, AnswerKind::Hangup);
     } else {
         cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }

@@ -6,10 +6,11 @@ use ringkeeper_wire::marks::mark;
 use super::epochs::EpochFiles;
 use super::voting::DataOrigin;
 use crate::replica::core::Core;
+use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 use crate::replica::recovery::CheckedEpochs;
-use crate::replica::{EmptyDisk, EnsembleSettings, EpochFile};
+use crate::replica::{EmptyDisk, EnsembleSettings, EpochFile, Reload};
 
 pub struct DataState {
     pub epochs: EpochFiles,
@@ -66,7 +67,7 @@ impl DataState {
 
     /// The log ends in an epoch that is not current yet, so it may have to be truncated again. A snapshot of it would
     /// sooner or later take the place of those before the truncation.
-    pub fn is_unadopted(&self, settings: &EnsembleSettings, core: &Core) -> bool {
+    pub fn is_log_ahead_of_epoch(&self, settings: &EnsembleSettings, core: &Core) -> bool {
         settings.logs() && Epoch::of(core.zxids.proposed) > self.epochs.current()
     }
 
@@ -76,6 +77,55 @@ impl DataState {
             Role::Following(following) if following.learner.is_settling() => following.epoch(),
             _ => self.epochs.current(),
         }
+    }
+
+    /// Whether nothing is on its way to the disk.
+    pub fn is_disk_idle(&self, core: &Core) -> bool {
+        let storage = &core.storage;
+        // Even an empty lineage gets a batch first: the next start would take an epoch without one for damage.
+        let awaits_first_batch = !storage.has_first_batch && !storage.is_damaged();
+        storage.journal.is_idle()
+            && self.epochs.are_written()
+            && !storage.awaits_files()
+            && !awaits_first_batch
+            && !storage.failed
+    }
+
+    /// Returns the last zxid for the next role, if memory equals the idle disk. Otherwise asks the driver to read the
+    /// disk again, or waits for room on it.
+    pub fn reconcile_with_disk(&self, ensemble: &Ensemble, cx: &mut Context<'_>) -> Option<Zxid> {
+        let storage = &mut cx.core.storage;
+        if !storage.lineage.is_same() {
+            storage.reload_if_disk_differs(cx.out);
+            return None;
+        }
+        if ensemble.voting.is_tree_tainted() {
+            storage.request_reload(Reload::All, cx.out);
+            return None;
+        }
+        if storage.snapshots.space.prevents_role() {
+            return None;
+        }
+        if !ensemble.settings.logs() {
+            // Such an observer goes on from its memory. If that has an uncommitted proposal, it will get a snapshot.
+            return Some(cx.core.zxids.proposed);
+        }
+        let last = storage.journal.last_durable();
+        let current = self.epochs.current();
+        if Epoch::of(last) > current && self.may_vote {
+            // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
+            // server is the voter that it was before (spec: quorum 1, 25 E-1).
+            tracing::warn!(
+                code = "RK3202",
+                %last,
+                epoch = current.0,
+                "truncating the transactions of an unfinished synchronization"
+            );
+            let end_of_current = Zxid(current.next().begin().0 - 1);
+            storage.request_reload(Reload::Below(end_of_current), cx.out);
+            return None;
+        }
+        Some(last)
     }
 
     pub fn on_epoch_written(&mut self, file: EpochFile, epoch: Epoch, cx: &mut Context<'_>) {

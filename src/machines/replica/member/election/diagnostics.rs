@@ -132,7 +132,7 @@ impl Diagnostics {
             Role::Resting if stalls.is_stalled() => Some("this server waits for its own disk".to_owned()),
             Role::Following(following) if !following.knows_epoch() => {
                 let why = self.last_dial.as_deref().unwrap_or("no answer");
-                let leader = following.leader();
+                let leader = following.source();
                 let at = listed(following.connection.addresses());
                 Some(format!(
                     "an election has succeeded, but server {leader} ({at}) does not take this one: {why}{before}"

@@ -55,22 +55,22 @@ impl Member {
     /// Tells the core what it may delete to make room (`core/space.rs`), and gives the role up if the disk is full.
     pub(in super::super) fn manage_space(&mut self, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
-        if self.data.epochs.are_written() && core.storage.files_before_next_batch == 0 {
+        if self.data.epochs.are_written() && !core.storage.awaits_files() {
             core.storage.snapshots.space.lack.file = false; // No epoch file or list of servers waits for room.
         }
         // A member that may not vote with its files deletes none.
         let has_lineage = self.data.has_lineage();
         let committed = purgeable_through(self.role.is_in_epoch(), core);
-        let is_unadopted = has_lineage && self.data.is_unadopted(&self.ensemble.settings, core);
+        let is_log_ahead = self.data.is_log_ahead_of_epoch(&self.ensemble.settings, core);
+        let is_sync_unfinished = has_lineage && is_log_ahead;
         // Proposals do not wait for the epoch file, and would take the room of this member's next snapshot.
-        let is_getting_first_lineage =
-            !has_lineage && !self.data.epochs.are_written() && self.data.is_unadopted(&self.ensemble.settings, core);
+        let is_getting_first_lineage = !has_lineage && !self.data.epochs.are_written() && is_log_ahead;
         let may_purge = !self.learner_sync.reads_journal()
             || core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal");
         let policy = SpacePolicy {
             committed: (has_lineage && may_purge).then_some(committed),
-            may_snapshot: has_lineage && self.ensemble.settings.logs() && !is_unadopted,
-            is_unadopted: is_unadopted || is_getting_first_lineage && mark("a newcomer keeps the reserve"),
+            may_snapshot: has_lineage && self.ensemble.settings.logs() && !is_sync_unfinished,
+            is_unadopted: is_sync_unfinished || is_getting_first_lineage && mark("a newcomer keeps the reserve"),
         };
         core.disk().manage_space(policy, cx.now, cx.out);
         if let Some(mut handler) = self.sync_handler() {
@@ -81,8 +81,8 @@ impl Member {
         if cx.core.storage.snapshots.space.is_full() {
             self.leave_role(Departure::dropping_clients(DISK_FULL), cx);
             if matches!(self.role, Role::Resting)
-                && cx.core.disk().fall_back_to_disk(is_unadopted, cx.out)
-                && is_unadopted
+                && cx.core.disk().fall_back_to_disk(is_sync_unfinished, cx.out)
+                && is_sync_unfinished
             {
                 // The same transactions would not fit the next time either. The leader's snapshot may.
                 self.ensemble.dialler.ask_for_snapshot();

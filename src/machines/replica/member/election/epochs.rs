@@ -15,7 +15,7 @@ pub struct EpochFiles {
     /// How many files are being written.
     writes: usize,
     /// The writes of the start are done.
-    is_known: bool,
+    are_boot_writes_done: bool,
 }
 
 impl EpochFiles {
@@ -25,7 +25,7 @@ impl EpochFiles {
             current: Epoch(at_boot.current),
             is_doubtful: false,
             writes: at_boot.write.len(),
-            is_known: at_boot.write.is_empty(),
+            are_boot_writes_done: at_boot.write.is_empty(),
         }
     }
 
@@ -49,17 +49,16 @@ impl EpochFiles {
 
     pub fn on_written(&mut self, file: EpochFile, epoch: Epoch) {
         self.writes -= 1;
-        self.is_known |= self.writes == 0;
+        self.are_boot_writes_done |= self.writes == 0;
         match file {
             EpochFile::Accepted => self.accepted = epoch,
-            // This file does not show whether there is data to vote with: a boot may just have made it anew.
             EpochFile::Current => (self.current, self.is_doubtful) = (epoch, false),
         }
     }
 
     /// Accepted and current; `None` while the files may still hold less.
     pub fn on_disk(&self) -> Option<(Epoch, Epoch)> {
-        (self.is_known || self.are_written()).then_some((self.accepted, self.current))
+        (self.are_boot_writes_done || self.are_written()).then_some((self.accepted, self.current))
     }
 
     pub fn are_written(&self) -> bool {

@@ -11,7 +11,7 @@ pub mod voting;
 
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_wire::base::{Epoch, ServerId, Zxid};
+use ringkeeper_wire::base::ServerId;
 use ringkeeper_wire::codec::vote::Notification;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{ElectionEffect, MeshEffect};
@@ -20,7 +20,7 @@ use super::Member;
 use super::events::Context;
 use super::links::LinkKind;
 use super::role::Role;
-use crate::replica::{PeerEffect, Reload};
+use crate::replica::PeerEffect;
 
 /// How a member has come to its leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,47 +31,22 @@ pub enum LeaderChoice {
 }
 
 impl Member {
-    /// Begins to vote once nothing is on its way to the disk: then memory, disk and vote agree.
-    pub(super) fn look_when_at_rest(&mut self, cx: &mut Context<'_>) {
+    /// A resting member goes on once its memory equals its disk: under an appointed leader, or else with an election.
+    pub(super) fn end_rest_when_ready(&mut self, cx: &mut Context<'_>) {
+        if !matches!(self.role, Role::Resting) || self.ensemble.voting.is_paused(cx.now.mono) {
+            return;
+        }
+        if !self.data.is_disk_idle(cx.core) {
+            return;
+        }
+        let Some(last) = self.data.reconcile_with_disk(&self.ensemble, cx) else { return };
         let core = &mut *cx.core;
-        let at_rest = core.storage.journal.is_idle()
-            && self.data.epochs.are_written()
-            && core.storage.files_before_next_batch == 0
-            && !core.storage.failed;
-        // Even an empty lineage gets a batch first: the next start would take an epoch without one for damage.
-        let at_rest = at_rest && (core.storage.has_landed || core.storage.is_damaged());
-        if !matches!(self.role, Role::Resting) || !at_rest || self.ensemble.voting.is_paused(cx.now.mono) {
-            return;
-        }
-        if !core.storage.lineage.is_same() {
-            return core.storage.reload_if_apart(cx.out);
-        }
-        if self.ensemble.voting.is_tree_tainted() {
-            return core.storage.request_reload(Reload::All, cx.out);
-        }
-        if core.storage.snapshots.space.prevents_role() {
-            return;
-        }
-        // An observer that does not log goes on from what it has in memory. If a leader without a quorum has put
-        // something there that was never committed, the next one truncates it, and the observer asks for a snapshot.
-        let logs = self.ensemble.settings.logs();
-        let last = if logs { core.storage.journal.last_durable() } else { core.zxids.proposed };
-        let current = self.data.epochs.current();
-        if Epoch::of(last) > current && self.data.may_vote && logs {
-            // A synchronization did not get as far as its epoch, so nothing of it was acknowledged. Without it, this
-            // server is the voter that it was before (spec: quorum 1, 25 E-1).
-            tracing::warn!(
-                code = "RK3202",
-                %last,
-                epoch = current.0,
-                "truncating the transactions of an unfinished synchronization"
-            );
-            return core.storage.request_reload(Reload::Below(Zxid(current.next().begin().0 - 1)), cx.out);
-        }
         core.zxids.proposed = last;
-        self.learner_sync.keep_uncommitted();
-        let announced = self.epoch_change.next_leader(self.ensemble.voting.leader());
-        if let Some(leader) = announced.or(self.ensemble.voting.take_appointment().filter(|_| self.data.may_vote)) {
+        self.learner_sync.move_uncommitted_to_log();
+
+        let planned = self.epoch_change.next_leader(self.ensemble.voting.leader());
+        let appointed = self.ensemble.voting.take_appointment().filter(|_| self.data.may_vote);
+        if let Some(leader) = planned.or(appointed) {
             self.ensemble.voting.skip_election(leader);
             return self.take_role(leader, LeaderChoice::Appointed, cx);
         }
@@ -82,19 +57,16 @@ impl Member {
         core.telemetry.metrics.count(Counter::LookingCount);
         let durable = core.storage.durable().filter(|_| self.data.may_vote);
         let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
-        tracing::info!(on_disk, epoch = current.0, "looking for a leader");
+        tracing::info!(on_disk, epoch = self.data.epochs.current().0, "looking for a leader");
         self.begin_next_round(cx);
     }
 
     pub(super) fn tick_election(&mut self, cx: &mut Context<'_>) {
-        // The candidate is back with another ensemble's disk. Nobody counts votes for it, so this round could never
-        // end.
-        let is_in_vain =
+        // The server that this one votes for may have restarted with another ensemble's disk. Nobody counts votes for
+        // such a server, so the round could never end.
+        let is_candidate_foreign =
             matches!(self.role, Role::Looking) && self.ensemble.voting.mesh().is_foreign(self.ensemble.voting.leader());
-        if is_in_vain
-            && cx.core.storage.files_before_next_batch == 0
-            && mark("a vote for a foreign server is withdrawn")
-        {
+        if is_candidate_foreign && !cx.core.storage.awaits_files() && mark("a vote for a foreign server is withdrawn") {
             self.begin_next_round(cx);
         }
         self.ensemble.voting.tick_election(cx);
@@ -121,7 +93,9 @@ impl Member {
         }
     }
 
+    /// A vote, a question or an answer of another server.
     fn on_notification(&mut self, from: ServerId, notification: Notification, cx: &mut Context<'_>) {
+        // It is evidence for the failure detector.
         if let Some(mut handler) = self.liveness_handler()
             && let Err(departure) = handler.on_notification(from, &notification, cx)
         {
@@ -132,16 +106,20 @@ impl Member {
         if let Some(following) = self.role.following() {
             following.on_notification(from, &notification, self.ensemble.voting.leader());
         }
+
+        // It may carry a newer list of servers, or the guests of a reconfiguration.
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
-            && cx.core.storage.files_before_next_batch == 0
+            && !cx.core.storage.awaits_files()
         {
             self.ensemble.activate(&view, None, cx);
             self.begin_next_round(cx);
         }
         let guests = self.ensemble.voting.election().guests(from, &notification);
         self.ensemble.admit_guests(guests, cx);
+
+        // The election counts or answers it.
         if !is_looking || !self.ensemble.voting.is_for_an_opponent(&notification) {
             cx.steps.election(|out| {
                 self.ensemble.voting.election_mut().on_notification(from, notification, cx.now.mono, out)

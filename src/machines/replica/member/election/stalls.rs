@@ -59,7 +59,7 @@ impl DiskStalls {
         let elapsed_ms = now.millis_since(self.last_tick).min(OWN_PAUSE_MS);
         self.last_tick = now;
         let before_ms = self.longest_ms();
-        let writes_files = !epochs.are_written() || core.storage.files_before_next_batch > 0;
+        let writes_files = !epochs.are_written() || core.storage.awaits_files();
         self.journal_ms = if core.storage.journal.is_writing() && core.storage.lineage.is_same() {
             self.journal_ms + elapsed_ms
         } else {

@@ -49,7 +49,7 @@ impl Member {
         }
         cx.core.zxids.committed = cx.core.zxids.committed.max(epoch.begin());
         self.ensemble.activate_through(cx.core.zxids.committed, None, self.role.following(), cx);
-        self.ensemble.membership.release_view(&self.ensemble.settings, cx);
+        self.ensemble.membership.queue_view_for_shards(&self.ensemble.settings, cx);
         cx.core.release(cx.out);
     }
 
@@ -102,7 +102,7 @@ impl Member {
         } else if let Some(hold) = &mut self.clients.hold {
             hold.on_plan_failed(); // Rule H2: the same hold goes on.
         } else {
-            let hold = self.take_hold(cx);
+            let hold = self.take_or_begin_hold(cx);
             self.clients.hold = (!hold.is_over(cx.now.mono)).then_some(hold);
             let was_serving_learner = !self.role.leads() && self.role.is_in_epoch();
             if self.clients.hold.is_some() || was_serving_learner {
@@ -132,7 +132,7 @@ impl Member {
             self.clients.disconnect_all(&mut self.epoch_change, cx);
         }
         cx.core.disk().give_up_publishing(cx.out);
-        self.look_when_at_rest(cx);
+        self.end_rest_when_ready(cx);
     }
 
     /// Ends the role and closes its links. Clients stay.

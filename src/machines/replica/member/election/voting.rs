@@ -21,8 +21,8 @@ use super::credentials::Credentials;
 use crate::replica::member::events::Context;
 use crate::replica::{EmptyDisk, EnsembleSettings};
 
-/// The pause before the next election after a dispute. The leader refuses this member until it has a quorum, and one of
-/// Apache's does not: it must have lost the others by then, if they disagree, too.
+/// The pause before the next election after a dispute. An Apache leader would take this member back at once, so the
+/// other followers that dispute must have left that leader first.
 const DISPUTE_PAUSE_MS: u64 = 250;
 
 /// A member that cannot join its leader finds the same leader again at once. After a burst of lost roles, each further
@@ -297,7 +297,7 @@ impl Voting {
         cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
     }
 
-    /// Earlier failures and silences of the voters count no more.
+    /// A suspicion begins. `set_looking` is called only to forget earlier failures, silences and queued messages.
     pub fn begin_inquiry(&mut self) {
         self.mesh.set_looking(false);
     }

@@ -1,6 +1,5 @@
-//! A planned epoch: one epoch ends and the next begins, with the same members and all their clients. `plan.rs` has the
-//! reasons for one: zxid rollover, a voter's later promise, and a leadership transfer. The restore of a backup is
-//! another.
+//! A planned epoch: one epoch ends and the next begins, with the same members and all their clients. The reasons
+//! are a zxid rollover, a voter's later promise, a leadership transfer, and the restore of a backup.
 //!
 //! The leader is not in question, so nobody votes. But there is only one way into an epoch: a new link to the leader, a
 //! promise, its lineage, NEWLEADER. Members of ours go that way while their clients wait:
@@ -21,6 +20,7 @@ pub mod homes;
 pub mod plan;
 pub mod priority;
 mod restore;
+mod triggers;
 
 use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::{Epoch, ServerId};
@@ -34,9 +34,8 @@ use super::role::{Departure, Role};
 
 impl Member {
     pub(super) fn tick_epoch_change(&mut self, cx: &mut Context<'_>) {
-        if self.epoch_change.tick(&self.role, &self.ensemble.settings, cx) {
-            // Requests of learners have been dropped meanwhile. The learners know only when their links end.
-            self.leave_role(Departure::holding_clients("the end of the epoch gets no quorum"), cx);
+        if let Err(departure) = self.epoch_change.tick(&self.role, &self.ensemble.settings, cx) {
+            self.leave_role(departure, cx);
         }
         if let Some(leader) = self.role.established_leader()
             && !self.epoch_change.is_under_way(cx.now.mono)
@@ -81,14 +80,14 @@ impl Member {
 
     /// The role ends, and begins again once the disk is at rest. Clients wait in a hold (rule H1).
     pub(super) fn restart_role(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
-        let mut hold = self.take_hold(cx);
+        let mut hold = self.take_or_begin_hold(cx);
         hold.announce(next, self.epoch_change.plan(cx.now.mono).end(&self.ensemble.settings));
         self.clients.hold = Some(hold);
         self.epoch_change.announce(next, successor, self.role.learners(), cx);
         self.ensemble.dialler.keep_master();
         self.end_role(cx);
         self.clients.keep_requests(cx);
-        self.look_when_at_rest(cx);
+        self.end_rest_when_ready(cx);
     }
 }
 

@@ -1,23 +1,19 @@
-//! When a planned epoch is due, and how far it has come.
+//! How far a planned epoch has come. `triggers.rs` says when the leader plans one by itself.
 //!
-//! - *Rollover.* An epoch has room for 2^32 - 1 transactions, and long before that its leader begins another one.
-//! - *A later promise.* A voter has promised a later epoch to a server that never came to lead it, and cannot follow
-//!   before the ensemble has caught up with that number.
-//! - *Leadership transfer.* This has two steps in front. The successor is asked, which shows that it is alive.
-//!   And the leader tells it where each session's client is (`homes.rs`). The safety of the lineage depends on neither:
-//!   the successor gathers promises and compares lineages like every leader. `codec::succession` has the packets.
+//! A leadership transfer has two steps in front. The successor is asked, which shows that it is alive. And the leader
+//! tells it where each session's client is (`homes.rs`). The safety of the lineage depends on neither: the successor
+//! gathers promises and compares lineages like every leader. `codec::succession` has the packets.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
-use ringkeeper_wire::marks::mark;
-use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader, Learner, Learners};
+use ringkeeper_wire::base::{Epoch, Instant, ServerId};
+use ringkeeper_zab::{Leader, Learner, Learners};
 
+use super::triggers::Triggers;
 use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
-use crate::replica::member::role::Role;
+use crate::replica::member::role::{Departure, Role};
 
 /// How long a plan lasts, unless `syncLimit` is shorter. A member that has not taken its new role by then votes.
 pub const PLAN_MS_MAX: u64 = 1_000;
@@ -25,37 +21,14 @@ pub const PLAN_MS_MAX: u64 = 1_000;
 /// A successor that answers later than this is not believed: it does not expect learners much longer.
 pub const PREPARE_MS_MAX: u64 = PLAN_MS_MAX / 2;
 
-/// At this counter the new epoch begins whether learners are ready or not.
-const COUNTER_URGENT: u32 = 0xf800_0000;
-
 /// How long the end of an epoch waits for followers that are a little behind: a follower that has everything needs no
 /// synchronization afterwards.
 const LAG_MS_MAX: u64 = 10;
 
-/// The learners have so long to renew their leases between two rollovers. Only shortened epochs end that soon.
-const RENEWAL_MS: u64 = 150;
-
-/// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could
-/// use the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
-const OUTGROWN_PAUSE_MS_MIN: u64 = 5_000;
-const OUTGROWN_PAUSE_MS_MAX: u64 = 20 * 60_000;
-
-fn outgrown_pause_ms(skipped: i64) -> u64 {
-    (OUTGROWN_PAUSE_MS_MAX * skipped.unsigned_abs() / EPOCH_JUMP_MAX.unsigned_abs()).max(OUTGROWN_PAUSE_MS_MIN)
-}
-
 #[derive(Default)]
 pub struct EpochChange {
     plan: Option<Plan>,
-    /// Learners that were sent this epoch in advance. The next planned epoch waits for them, because a learner that
-    /// misses one may have to disconnect its clients.
-    told: BTreeSet<ServerId>,
-    /// Since when the leader's epoch is used up and could end.
-    used_up_since: Option<Instant>,
-    /// When the learners of `told` were first all back.
-    back_at: Option<Instant>,
-    /// Until then no epoch is ended for a voter's later promise.
-    outgrown_pause_end: Instant,
+    triggers: Triggers,
     /// The follower that was asked to lead next, and when.
     asked: Option<(ServerId, Instant)>,
 }
@@ -112,46 +85,26 @@ impl EpochChange {
         self.plan.get_or_insert(Plan { began: now, next: None, successor: None })
     }
 
-    /// Begins a plan if one is due, and ends one that takes too long. Returns whether the old epoch has failed to end.
-    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> bool {
+    /// Begins a plan if one is due, and ends one that takes too long. Errors: the old epoch has failed to end.
+    pub fn tick(&mut self, role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Result<(), Departure> {
         let now = cx.now.mono;
         let Some(plan) = &mut self.plan else {
-            if matches!(role, Role::Leading(leader) if self.is_due(leader, cx.core.zxids.proposed, settings, now)) {
+            if let Role::Leading(leader) = role
+                && self.triggers.poll(leader, cx.core.zxids.proposed, settings, now)
+            {
                 self.plan(now);
             }
-            return false;
+            return Ok(());
         };
         if cx.core.restore.is_writing() {
-            plan.began = now.minus_ms(LAG_MS_MAX); // A restore takes as long as the disk needs.
+            // A restore takes as long as the disk needs. The deadline restarts, but not the wait for lagging followers.
+            plan.began = now.minus_ms(LAG_MS_MAX);
         }
-        self.plan.take_if(|plan| now > plan.end(settings)).is_some_and(|plan| plan.next.is_none())
-    }
-
-    fn is_due(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
-        // Before it is established, a leader has the last epoch's zxid. And a leader that is losing its quorum must not
-        // hold its clients on top of syncLimit (invariant 37).
-        if !leader.is_answered() {
-            return false;
+        match self.plan.take_if(|plan| now > plan.end(settings)) {
+            // Too late, before the announcement. Only a closed link tells the learners that their requests were dropped.
+            Some(Plan { next: None, .. }) => Err(Departure::holding_clients("the end of the epoch gets no quorum")),
+            _ => Ok(()),
         }
-        if leader.is_outgrown() && now >= self.outgrown_pause_end {
-            tracing::info!(epoch = leader.next_epoch(), "a voter has accepted a later epoch: starting a new epoch");
-            self.outgrown_pause_end = now.plus_ms(outgrown_pause_ms(leader.next_epoch() - leader.epoch()));
-            return true;
-        }
-        let are_back = !leader.is_synchronizing() && leader.are_all_synced(&self.told);
-        let is_renewing = are_back && now.millis_since(*self.back_at.get_or_insert(now)) < RENEWAL_MS;
-        if last.counter() < settings.epoch_txns_max {
-            return false;
-        }
-        // A learner that is being synchronized would have to begin anew, so it gets the time that it may take. No more:
-        // others may follow it without an end, hostile peers among them.
-        let has_waited = now.millis_since(*self.used_up_since.get_or_insert(now)) > settings.init_ms();
-        let waits_for_leases = is_renewing && !self.told.is_empty() && mark("a rollover waits for new leases");
-        let is_due = has_waited || last.counter() >= COUNTER_URGENT || are_back && !waits_for_leases;
-        if is_due {
-            tracing::info!(%last, "the zxid counter is exhausted: starting a new epoch");
-        }
-        is_due
     }
 
     /// Whether the leader's epoch is to end, and everything in it is committed and on disk.
@@ -175,10 +128,9 @@ impl EpochChange {
             // number.
             let servers = learners.homes();
             cx.core.sessions.table.unlink(|link| servers.get(&link).copied());
-            self.told = learners.servers().map(|(_, server)| server).collect();
+            self.triggers.awaited_learners = learners.servers().map(|(_, server)| server).collect();
         }
-        // A learner that is still on its way into this epoch would miss the announcement of another.
-        self.outgrown_pause_end = self.outgrown_pause_end.max(cx.now.mono.plus_ms(PLAN_MS_MAX));
+        self.triggers.on_announced(cx.now.mono);
         let plan = self.plan(cx.now.mono);
         plan.next = Some(next);
         plan.successor = successor;
@@ -190,12 +142,11 @@ impl EpochChange {
 
     pub fn abandon(&mut self) {
         self.end_plan();
-        self.told.clear();
+        self.triggers.awaited_learners.clear();
     }
 
     pub fn on_term_begun(&mut self) {
-        self.used_up_since = None;
-        self.back_at = None;
+        self.triggers.on_term_begun();
     }
 
     pub fn on_role_ended(&mut self) {
@@ -252,19 +203,5 @@ impl fmt::Display for TransferError {
             TransferError::NotLeader => "this server does not lead",
             TransferError::NoSuccessor(why) => why,
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_real_voter_waits_for_seconds_and_the_epochs_last_for_weeks_against_a_false_one() {
-        assert_eq!([1, 100].map(outgrown_pause_ms), [5_000; 2]);
-        for skipped in (0..=20).map(|bits| 1 << bits) {
-            let days = (i64::from(i32::MAX) / skipped) as u64 * outgrown_pause_ms(skipped) / 86_400_000;
-            assert!(days >= 28, "{days} days in steps of {skipped}");
-        }
     }
 }

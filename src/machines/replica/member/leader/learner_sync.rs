@@ -28,7 +28,7 @@ use crate::replica::{CatchUp, Effects, StretchEffect, StretchNews, StretchOrder}
 const SHORT_STRETCH_BYTES: u64 = 16 << 20;
 
 pub struct LearnerSync {
-    /// The latest committed transactions.
+    /// The latest committed transactions. Between two roles, also those that are only logged.
     committed_log: CommittedLog,
     /// Logged, but not known to be committed. While this server leads, its leader's machine has these.
     uncommitted: VecDeque<(Zxid, Bytes)>,
@@ -105,13 +105,13 @@ impl LearnerSync {
 
     /// Between two roles, all that is logged counts as lineage. The next leader decides whether it is committed or
     /// truncated.
-    pub fn keep_uncommitted(&mut self) {
+    pub fn move_uncommitted_to_log(&mut self) {
         for (zxid, record) in std::mem::take(&mut self.uncommitted) {
             self.committed_log.push(zxid, record);
         }
     }
 
-    /// Undoes [`LearnerSync::keep_uncommitted`]: the same leader still waits for a quorum for these proposals.
+    /// Undoes [`LearnerSync::move_uncommitted_to_log`]: the same leader still waits for a quorum for these proposals.
     pub fn reopen(&mut self, committed: Zxid, outstanding: VecDeque<(Zxid, Bytes)>) {
         self.committed_log.forget_above(committed);
         self.uncommitted = outstanding;
@@ -137,49 +137,47 @@ impl LearnerSync {
         master: &mut Master<'_>,
         cx: &mut Context<'_>,
     ) -> Option<Zxid> {
-        let is_ringkeeper = master.learners().is_stamped(link) && !settings.force_snapshot;
-        // A ringkeeper whose log has forked from ours truncates to the fork, and gets the rest as any other learner.
-        let fork = self
-            .committed_log
-            .fork_of(learner_last)
-            .filter(|_| is_ringkeeper && mark("a learner truncates the end of an earlier epoch"));
-        let trunc = fork.map(|to| Packet::bare(PacketKind::Trunc, to));
-        let learner_last = fork.unwrap_or(learner_last);
-        match self.committed_log.plan(learner_last, settings.force_snapshot) {
-            Plan::Diff { zxid, after } => self.send_lineage(
-                link,
-                trunc.unwrap_or(Packet::bare(PacketKind::Diff, zxid)),
-                after,
-                master.learners(),
-                cx,
-            ),
+        // A snapshot would cost a ringkeeper its clients.
+        let avoids_snapshot = master.learners().is_stamped(link) && !settings.force_snapshot;
+        // If that learner's log has forked from ours, it truncates to the fork, and gets what follows from there.
+        let mut fork = None;
+        if let Some(zxid) = self.committed_log.fork_of(learner_last)
+            && avoids_snapshot
+            && mark("a learner truncates the end of an earlier epoch")
+        {
+            fork = Some(zxid);
+        }
+        let last_in_common = fork.unwrap_or(learner_last);
+        let first_packet = |diff_zxid| match fork {
+            Some(zxid) => Packet::bare(PacketKind::Trunc, zxid),
+            None => Packet::bare(PacketKind::Diff, diff_zxid),
+        };
+        match self.committed_log.plan(last_in_common, settings.force_snapshot) {
+            Plan::Diff { zxid, after } => self.send_from_memory(link, first_packet(zxid), after, master.learners(), cx),
             Plan::Trunc { to } => {
-                self.send_lineage(link, Packet::bare(PacketKind::Trunc, to), to, master.learners(), cx)
+                self.send_from_memory(link, Packet::bare(PacketKind::Trunc, to), to, master.learners(), cx)
             }
+            Plan::Snap => send_snapshot(link, master, cx),
+            // The learner lacks more than memory has, so the journal is tried.
+            Plan::Older if self.avoids_reading || is_disk_stalled => send_snapshot(link, master, cx),
             Plan::Older => {
-                let factor = settings.snapshot_size_factor.filter(|_| !self.avoids_reading && !is_disk_stalled);
-                let Some(mut order) = factor.and_then(|factor| self.plan_stretch(link, learner_last, factor, cx))
-                else {
-                    return send_snapshot(link, master, cx);
-                };
-                if is_ringkeeper && learner_last > Zxid::ZERO {
+                let order = settings
+                    .snapshot_size_factor
+                    .and_then(|factor| self.plan_stretch(link, last_in_common, factor, cx));
+                let Some(mut order) = order else { return send_snapshot(link, master, cx) };
+                if avoids_snapshot && last_in_common > Zxid::ZERO {
                     order.bytes_max = order.bytes_max.max(SHORT_STRETCH_BYTES);
                 }
+                // It has stored the first part of a long synchronization, and comes for the rest (`zab/links.md`).
                 if master.learners().resumes(link) {
                     order.bytes_max = u64::MAX;
                 }
-                self.read_stretch(
-                    order,
-                    trunc.unwrap_or(Packet::bare(PacketKind::Diff, self.committed_log.last())),
-                    master.learners(),
-                    cx,
-                )
+                self.read_stretch(order, first_packet(self.committed_log.last()), master.learners(), cx)
             }
-            Plan::Snap => send_snapshot(link, master, cx),
         }
     }
 
-    fn send_lineage(
+    fn send_from_memory(
         &self,
         link: LinkId,
         first: Packet,

@@ -21,7 +21,8 @@ use ringkeeper_zab::{Elected, Leader, LeaderEffect, LearnerLimits, MasterEffect}
 use super::Member;
 use super::clients::Clients;
 use super::clients::expiry::Expiry;
-use super::clients::hold::Queued;
+use super::clients::leases::LEASE_REQUEST;
+use super::clients::queue::Queued;
 use super::clients::requests::Requester;
 use super::epoch_change::plan::PLAN_MS_MAX;
 use super::events::Context;
@@ -44,15 +45,20 @@ impl Member {
     pub(super) fn lead(&mut self, cx: &mut Context<'_>) {
         let settings = &self.ensemble.settings;
         let last = cx.core.zxids.proposed;
-        // Data from a backup goes on in an epoch that the clock gives, as if the one before had been promised.
+        // Data from a backup goes on in an epoch that the clock gives.
         let restored =
             epoch_after_prepared(last, cx.now.wall).filter(|_| self.data.epochs.current() == Epoch::of(last));
+        let mut accepted = self.data.epochs.accepted().0;
+        if let Some(first_epoch) = restored {
+            // A leader proposes the epoch after the highest accepted one.
+            accepted = accepted.max(first_epoch.0 - 1);
+        }
         let elected = Elected {
             me: settings.me,
             by: self.ensemble.voting.election().electors(),
             epoch_wait_ms_max: settings.epoch_wait_ms_max,
             gather_ms_max: self.ensemble.voting.begin_term(),
-            accepted: self.data.epochs.accepted().0.max(restored.map_or(0, |first| first.0 - 1)),
+            accepted,
             announced: self.epoch_change.announced().map(|epoch| epoch.0),
             current: self.data.epochs.current().0,
             last: cx.core.storage.durable().expect("nobody votes for a server that has not said what is on its disk"),
@@ -135,14 +141,15 @@ impl Member {
                 self.links.set(link, LinkKind::Learner);
                 cx.steps.leader(|out| leader.on_link(link, from, cx.now.mono, out));
             }
-            // Learners may learn before this server does that it leads next.
+            // A follower refuses learners, unless it has just been asked to lead.
             Role::Following(_) if !self.epoch_change.is_asked(PLAN_MS_MAX, cx.now.mono) => {
                 cx.out.peer.push(PeerEffect::Close { link });
             }
-            // Nobody may wait here for a disk that may never come to rest.
+            // So does a resting server, whose disk may hang, unless its next role needs no election.
             Role::Resting if !self.epoch_change.is_planned() && !self.ensemble.voting.has_appointment() => {
                 cx.out.peer.push(PeerEffect::Close { link });
             }
+            // The learner may know before this server does that it leads next. The link waits.
             _ => {
                 if let Some(gone) = self.links.add_early(link, from, cx.now.mono) {
                     self.close_link(gone, cx.out);
@@ -194,7 +201,7 @@ impl Member {
                     handler.on_revalidate(link, session, timeout_ms, cx);
                 } else if let Some(mut handler) = self.follow_handler() {
                     match session {
-                        SessionId::NONE => handler.request_lease(Some(link), cx),
+                        LEASE_REQUEST => handler.request_lease(Some(link), cx),
                         _ => handler.send(Requester::Observer(link).handshake(session, timeout_ms), cx),
                     }
                 }

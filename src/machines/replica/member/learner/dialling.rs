@@ -2,7 +2,7 @@
 //!
 //! A follower dials the leader. So does an observer, unless the voters serve observers on a port of their own: then it
 //! tries one of them after the other, to take load off the leader. A leader that was only just elected may not listen
-//! yet, so it is dialled a few times; after that the server looks for a leader anew.
+//! yet, so it is dialled again: a few times, or while its process is seen to run.
 //!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 

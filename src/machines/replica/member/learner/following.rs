@@ -19,6 +19,7 @@ use ringkeeper_zab::detector::{Probes, Suspicion};
 use ringkeeper_zab::{Learner, Learners, ObserverMaster, View};
 
 use super::dialling::LeaderConnection;
+use super::digests::Digests;
 use super::rejoin::Rejoin;
 use super::sync::Synchronization;
 use crate::replica::EnsembleSettings;
@@ -31,6 +32,7 @@ pub struct Following {
     pub learner: Learner,
     pub connection: LeaderConnection,
     pub sync: Synchronization,
+    pub digests: Digests,
     pub suspicion: Suspicion,
     pub probes: Probes,
     /// `Some` while the leader repeats proposals that this follower has.
@@ -44,7 +46,7 @@ pub struct Following {
     committed: Zxid,
     /// UPTODATE has been read and carried out.
     is_live: bool,
-    /// Sessions that were touched since the last ping, with their timeouts.
+    /// Sessions that were touched since the last report, with their timeouts.
     touched: BTreeMap<SessionId, i32>,
     /// The leader under the list of servers whose commit comes next.
     designated: Option<ServerId>,
@@ -61,6 +63,7 @@ impl Following {
             learner,
             connection,
             sync: Synchronization::default(),
+            digests: Digests::default(),
             suspicion: Suspicion::default(),
             probes: Probes::default(),
             rejoin: None,
@@ -86,8 +89,8 @@ impl Following {
         self.epoch() >= Epoch::ZERO
     }
 
-    /// The leader, or an observer's master.
-    pub fn leader(&self) -> ServerId {
+    /// The server at the other end of the link: the leader, or this observer's master.
+    pub fn source(&self) -> ServerId {
         self.learner.leader()
     }
 
@@ -98,7 +101,7 @@ impl Following {
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.steps.learner(|out| self.learner.on_tick(cx.now.mono, out));
-        // Pings would keep the observers from looking for a master that has a leader.
+        // Rule S3: pings would keep the observers from looking for a master that has a leader.
         if let Some(master) = &mut self.master
             && !(self.suspicion.is_isolated() && mark("an isolated observer master is silent"))
         {
@@ -108,11 +111,11 @@ impl Following {
 
     /// `from` has said whom it follows. `leader` is the ensemble's leader, also if this server learns from a master.
     pub fn on_notification(&mut self, from: ServerId, said: &Notification, leader: ServerId) {
-        if said.leader == self.leader() && said.state != PeerState::Looking {
-            self.sync.on_supporter(from);
+        if said.leader == self.source() && said.state != PeerState::Looking {
+            self.digests.on_supporter(from);
         }
         let expected = if from == leader { PeerState::Leading } else { PeerState::Following };
-        if from == self.leader() && said.state == expected {
+        if from == self.source() && said.state == expected {
             self.probes.on_leader_alive();
         }
     }
@@ -127,7 +130,7 @@ impl Following {
     pub fn on_up_to_date(&mut self, epoch: Epoch, settings: &EnsembleSettings, cx: &mut Context<'_>) -> Zxid {
         self.is_live = true;
         let took_ms = cx.now.mono.millis_since(self.began);
-        tracing::info!(leader = %self.leader(), epoch = epoch.0, took_ms, "following");
+        tracing::info!(leader = %self.source(), epoch = epoch.0, took_ms, "following");
         let metric = if settings.observer { Basic::ObserverSyncTime } else { Basic::FollowerSyncTime };
         cx.core.telemetry.metrics.add(metric, took_ms);
         self.committed
@@ -153,7 +156,7 @@ impl Following {
         self.designated.take()
     }
 
-    /// Notes live sessions, each with its timeout. The leader is told with the next ping.
+    /// Notes live sessions, each with its timeout. The leader is told with the next pong or request for a lease.
     pub fn touch(&mut self, sessions: impl IntoIterator<Item = (SessionId, i32)>) {
         self.touched.extend(sessions);
     }
@@ -165,7 +168,7 @@ impl Following {
 
     /// Does nothing while a list of servers is being written.
     pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        if cx.core.storage.files_before_next_batch == 0 {
+        if !cx.core.storage.awaits_files() {
             std::mem::take(&mut self.pings).into_iter().for_each(|zxid| self.pong(zxid, settings, cx));
         }
     }

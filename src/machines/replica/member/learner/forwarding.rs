@@ -134,21 +134,15 @@ impl FollowHandler<'_> {
         // Only a `Proposed` write is submitted again if its transaction is truncated (rule O6).
         let is_repeatable = matches!(answer.kind, AnswerKind::Reply { .. }) || to == Origin::ELSEWHERE;
         *state = if is_repeatable { State::Proposed(zxid) } else { State::Done };
-        // The write may have overtaken earlier syncs, whose answers wait at the leader for a quorum.
         if self.clients.requests.has_syncs() {
+            // A failure names no operation, so it may be another connection's. If this connection has an earlier sync
+            // with the same xid, the client would take the sync's success for the answer to its write.
             let has_failed = matches!(txn, Txn::Error { .. }) || txn.is_failed_multi();
-            // Another connection's transaction does not show how far the leader has read this member's requests.
-            let has_lost_session = core.sessions.table.contains(session)
-                && core.sessions.client_of(session) != Some(to)
-                && mark("the write of a former connection answers no sync");
-            // Any failure fits any write. It would overtake a sync with the same xid, whose success the write would get.
-            if may_be_foreign
-                && has_failed
-                && self.clients.requests.client_syncs().any(|sync| (sync.origin, sync.xid) == (to, cxid))
-            {
+            let shares_xid = |sync: &Submit| sync.origin == to && sync.xid == cxid;
+            if may_be_foreign && has_failed && self.clients.requests.client_syncs().any(shares_xid) {
                 answer.kind = AnswerKind::Hangup;
                 self.clients.requests.get_mut(id).state = State::Done;
-            } else if !(cxid == MOVE_XID || may_have_moved || has_lost_session) {
+            } else if !may_have_moved && is_of_connection(header, to, core) {
                 self.clients.requests.overtake_syncs(id, zxid);
             }
         }
@@ -167,6 +161,15 @@ impl FollowHandler<'_> {
             _ => {} // Nobody has asked.
         }
     }
+}
+
+/// Whether the transaction is no move, and `connection` still has its session. Only then does the transaction show how
+/// far the leader has read this member's requests.
+fn is_of_connection(header: &TxnHeader, connection: Origin, core: &Core) -> bool {
+    let has_lost_session = core.sessions.table.contains(header.session)
+        && core.sessions.client_of(header.session) != Some(connection)
+        && mark("the write of a former connection answers no sync");
+    header.cxid != MOVE_XID && !has_lost_session
 }
 
 /// Applies the transaction that `write` has become.

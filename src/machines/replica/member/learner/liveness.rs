@@ -7,8 +7,8 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::detector::{Cause, FalseAlarms, Probe, Situation, Verdict, timers, verdict};
 use ringkeeper_zab::sessions::Ability;
 
+use super::digests::heal_when_spared;
 use super::following::Following;
-use super::healing::heal_when_spared;
 use crate::replica::member::ensemble::Ensemble;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::LivenessHandler;
@@ -32,7 +32,7 @@ impl LivenessHandler<'_> {
             Probe::Wait => heal_when_spared(self.following, self.ensemble, cx),
             Probe::Ask => {
                 let question = self.ensemble.voting.election().question();
-                self.ensemble.voting.notify(self.following.leader(), &question, &self.ensemble.settings, cx);
+                self.ensemble.voting.notify(self.following.source(), &question, &self.ensemble.settings, cx);
                 Ok(())
             }
             Probe::GiveUp => Err(self.leave_silent_leader("the leader does not answer".to_owned(), cx)),
@@ -67,7 +67,7 @@ impl LivenessHandler<'_> {
 
     /// At each tick while the leader is overdue.
     fn ask_voters(&mut self, cx: &mut Context<'_>) {
-        let leader = self.following.leader();
+        let leader = self.following.source();
         if self.following.suspicion.since().is_none() {
             tracing::info!(%leader, "the leader is silent: asking the voters whether they still reach it");
             self.ensemble.voting.begin_inquiry();
@@ -120,7 +120,7 @@ impl LivenessHandler<'_> {
     }
 
     pub fn leave_silent_leader(&mut self, why: String, cx: &mut Context<'_>) -> Departure {
-        let source = self.following.leader();
+        let source = self.following.source();
         if self.following.is_live() {
             self.false_alarms.on_leader_left(source, self.following.suspicion.since().unwrap_or(cx.now.mono));
         }
@@ -140,7 +140,7 @@ impl LivenessHandler<'_> {
         }
         // Apache opens its port some time after its election. Probes tell whether it still leads.
         let mesh = ensemble.voting.mesh();
-        let source = following.leader();
+        let source = following.source();
         let is_running = source == ensemble.voting.leader() && !mesh.has_lost(source) && !mesh.is_down(source);
         if following.learner.is_dialling() && is_running && mark("a late leader is dialled on") {
             following.connection.forget_attempts();
@@ -152,7 +152,7 @@ impl LivenessHandler<'_> {
     /// `voter` is in an election. `has_better`: it votes for a better candidate than the one that was elected here.
     pub fn on_voter_looks(&mut self, voter: ServerId, has_better: bool, cx: &mut Context<'_>) -> Result<(), Departure> {
         let following = &*self.following;
-        let is_awaited_leader = voter == following.leader() && !following.knows_epoch();
+        let is_awaited_leader = voter == following.source() && !following.knows_epoch();
         // A leader that begins a planned epoch does not vote. If it does, it has restarted.
         let will_not_lead = has_better || following.connection.is_appointed();
         if !(is_awaited_leader && will_not_lead) {
@@ -174,12 +174,12 @@ fn situation<'a>(following: &Following, ensemble: &'a Ensemble, false_alarms: &F
         view: &ensemble.settings.view,
         has_oracle: ensemble.settings.election.has_oracle,
         leader: ensemble.voting.leader(),
-        source: following.leader(),
+        source: following.source(),
         epoch: following.epoch(),
         is_up_to_date: following.is_live(),
         is_elector: is_elector(following, ensemble),
         can_rejoin: following.learner.leader_ability() >= Ability::TakesBack,
-        recovery_ms: ensemble.voting.mesh().recovery_ms(following.leader()),
+        recovery_ms: ensemble.voting.mesh().recovery_ms(following.source()),
         leader_timeout_ms: false_alarms.timeout_ms(),
         hold_ms: ensemble.tuning.hold_ms,
     }

@@ -37,6 +37,8 @@ pub fn may_have_caused(op: OpCode, record: &[u8], txn: &Txn<'_>) -> bool {
     }
 }
 
+/// Each operation must fit the next transaction. Keeper's recursive removal is preceded by any number of deletions, and
+/// each of Keeper's operations may become a check.
 fn multi_fits(ops: &[Write<'_>], txns: &[Txn<'_>]) -> bool {
     if txns.iter().any(|txn| matches!(txn, Txn::Error { .. })) {
         return ops.len() == txns.len();

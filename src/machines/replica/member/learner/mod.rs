@@ -8,9 +8,9 @@
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
 pub mod dialling;
+pub mod digests;
 pub mod following;
 pub mod forwarding;
-mod healing;
 mod liveness;
 mod matching;
 mod rejoin;
@@ -22,7 +22,7 @@ mod truncation;
 use ringkeeper_state::mail::Service;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::writers::Source;
-use ringkeeper_wire::base::{Epoch, ServerId, SessionId, Zxid, limits};
+use ringkeeper_wire::base::{Epoch, ServerId, Zxid, limits};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::codec::stamp::Stamp;
 use ringkeeper_zab::sessions::Ability;
@@ -31,6 +31,7 @@ use ringkeeper_zab::{Learner, LearnerEffect, Summary};
 use self::dialling::{LeaderConnection, Route};
 use self::following::Following;
 use super::Member;
+use super::clients::leases::LEASE_REQUEST;
 use super::election::LeaderChoice;
 use super::election::epochs::EpochFiles;
 use super::election::voting::DataOrigin;
@@ -134,7 +135,7 @@ impl Member {
             }
             LearnerEffect::Designated { leader } => following.designate(leader),
             LearnerEffect::Ping { zxid } => handler.on_ping(zxid, cx),
-            LearnerEffect::Revalidated { session: SessionId::NONE, .. } => handler.on_lease_granted(cx)?,
+            LearnerEffect::Revalidated { session: LEASE_REQUEST, .. } => handler.on_lease_granted(cx)?,
             LearnerEffect::Revalidated { session, valid } => handler.on_revalidated(Revalidated { session, valid }, cx),
             LearnerEffect::Synced => handler.on_synced(cx),
 
@@ -192,8 +193,8 @@ impl FollowHandler<'_> {
         }
     }
 
-    /// The synchronized lineage is durable, so its epoch may be written. An observer that does not log leaves the file
-    /// as it is: should it become a voter one day, the epoch would claim a lineage that was in its memory only.
+    /// The synchronized lineage is durable, so its epoch may be written. An observer that does not log does so only after
+    /// a snapshot: should it become a voter, the epoch would otherwise claim a lineage that was only in its memory.
     fn adopt_epoch(&mut self, epoch: Epoch, files: &mut EpochFiles, cx: &mut Context<'_>) {
         if self.ensemble.settings.logs() || self.following.sync.is_published() {
             files.write(EpochFile::Current, epoch, cx.out);
@@ -211,6 +212,7 @@ impl FollowHandler<'_> {
     }
 
     fn on_ping(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
+        // A ping may overtake proposals. A sweep would then drop the touches of sessions that are not open here yet.
         if self.ensemble.settings.observer || zxid <= cx.core.zxids.proposed.max(cx.core.zxids.committed) {
             self.clients.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
         }

@@ -35,12 +35,8 @@ impl FollowHandler<'_> {
         tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
         let voting = &self.ensemble.voting;
         diagnostics.on_snapshot(voting.leader(), cx.now);
-        self.following.sync.compare(
-            &loaded,
-            voting.dispute_with(voting.leader()),
-            voting.credentials.is_agreed(),
-            cx.core,
-        );
+        self.following.sync.judge_old_lineage(&loaded, voting, cx.core);
+        self.following.digests.on_snapshot();
         cx.core.replace(loaded.into(), cx.out);
         self.clients.give_up_hold(REPLACED, epoch_change, cx);
         forget_lineage(self.ensemble, self.learner_sync, cx);
@@ -54,6 +50,7 @@ impl Member {
     /// begun.
     pub(in super::super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
         match what {
+            // Memory had left the disk: a snapshot was not published, or a transaction was disputed.
             Reload::All => match state {
                 Ok(state) => {
                     cx.core.restore(state, cx.out);
@@ -64,6 +61,7 @@ impl Member {
             },
             // A marker is on its way to disk. The disk is read again when it has landed.
             Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
+            // The state before an unfinished synchronization.
             Reload::Below(_) => match state {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
@@ -80,6 +78,7 @@ impl Member {
                     self.data.may_vote = false;
                 }
             },
+            // The state that TRUNC has asked for.
             Reload::Through(_) => match state {
                 Ok(state) => {
                     cx.core.replace(state, cx.out);
@@ -96,7 +95,7 @@ impl Member {
                         %why,
                         "cannot truncate the journal at the leader's zxid; requesting a snapshot"
                     );
-                    cx.core.storage.lineage = LineageState::Apart;
+                    cx.core.storage.lineage = LineageState::DiffersFromDisk;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
                     if let Role::Following(_) = self.role {
@@ -125,7 +124,7 @@ impl Member {
                 // The snapshot has made the epoch current, so the epoch file has to follow.
                 self.data.epochs.write(EpochFile::Current, epoch, cx.out);
             }
-            return self.look_when_at_rest(cx); // The leader is gone meanwhile.
+            return self.end_rest_when_ready(cx); // The leader is gone meanwhile.
         };
         following.sync.on_published();
         let durable = cx.core.storage.durable().expect("a batch of it has just landed");

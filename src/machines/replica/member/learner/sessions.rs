@@ -29,12 +29,14 @@ impl FollowHandler<'_> {
     ) {
         let session = header.session;
         let core = &mut *cx.core;
-        // The id may also be one that this server gave before its disk was lost.
         if self.following.is_live() {
+            // A new id in this server's range shows that another server counts there too.
             core.sessions.ids.note_new(session);
         } else {
+            // An old id may be one that this server gave before its disk was lost.
             core.sessions.ids.note(session);
         }
+        // For the case that this transaction is truncated.
         core.note_session_before(header.zxid, session);
         core.sessions.table.open(session, timeout_ms, core.sessions.clock.at(cx.now.mono));
         if let Some(answer) = answer {
@@ -48,6 +50,7 @@ impl FollowHandler<'_> {
     /// A closeSession has come. Returns the hang-up for the session's connection, if that is here.
     pub fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         let session = header.session;
+        // For the case that this transaction is truncated.
         core.note_session_before(header.zxid, session);
         let connection = core.sessions.table.close(session).and_then(Owner::conn);
         self.clients.requests.forget_writes(session);
@@ -85,7 +88,7 @@ impl FollowHandler<'_> {
         let Revalidated { session, valid } = answer;
         let Some(handshake) = self.clients.requests.take_handshake(session, State::Sent) else { return };
         let Handshake { requester, timeout_ms, move_count, last_move, .. } = handshake;
-        // A leader before 0.4 names no move. Then the last of several may be another member's.
+        // Whether the last logged move is that of this handshake. Of several, it is so only if the answer names it.
         let is_newest =
             move_count == 1 || self.following.learner.is_own_move(last_move) && mark("an answer names its move");
         let core = &mut *cx.core;
@@ -97,7 +100,7 @@ impl FollowHandler<'_> {
                 // Rule O4. Apache's leader logs no move, so any proposal may be a write of the session.
                 let awaited = if last_move == Zxid::ZERO { core.zxids.proposed } else { last_move };
                 if awaited > core.zxids.committed {
-                    core.answer(origin, AnswerKind::Granted { session, timeout_ms });
+                    core.answer_after_commit(origin, AnswerKind::Granted { session, timeout_ms });
                     self.clients.grants.on_queued(origin, cx);
                 } else {
                     core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
@@ -105,7 +108,7 @@ impl FollowHandler<'_> {
                 self.clients.moves.on_granted(session, is_newest);
             }
             // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
-            (Requester::Client(origin), false, false) => core.answer(origin, AnswerKind::Refused),
+            (Requester::Client(origin), false, false) => core.answer_after_commit(origin, AnswerKind::Refused),
             // The session's beginning or end has not reached this server yet. The client asks again.
             (Requester::Client(origin), ..) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
             (Requester::Observer(link), ..) => {
@@ -152,7 +155,7 @@ impl FollowHandler<'_> {
         clients.leases.on_granted(following, ensemble, clients.service(), cx);
         writers::ask_for_notes(&mut following.learner, cx);
         ensemble.peers.on_lease(terms, ensemble.settings.view.voters());
-        ensemble.peers.note(following.leader(), following.learner.leader_ability());
+        ensemble.peers.note(following.source(), following.learner.leader_ability());
         if !following.has_lease {
             following.has_lease = true;
             clients.barriers.forward_again(following, &mut clients.requests, cx);

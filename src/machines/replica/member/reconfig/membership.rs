@@ -1,4 +1,5 @@
-//! The lists of servers that a member knows, and its guests. The active list and the offered one are in the settings.
+//! The lists of servers that a member knows, and its *guests*: voters on new hosts that a `reconfig` needs for its
+//! quorum. The active list and the offered one are in the settings. `mod.rs` shows how a list becomes active.
 //!
 //! A *logged* list is a transaction on `/zookeeper/config`. So it is on disk exactly when its lineage is, and goes when
 //! that lineage is truncated. An *offered* list stands in no transaction: the first leader gives the operator's list
@@ -8,9 +9,9 @@
 //! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip
 //! a quorum.
 //!
-//! A list of version 0 was written by the operator. If it has no server in common with the data's, the data is a copy
-//! from another ensemble, and the data's list is *disowned*. Otherwise zoo.cfg may come from an old template, and the
-//! data's list counts as logged.
+//! A list of version 0 was written by the operator. If it has no server in common with the data's, and no list is
+//! offered, the data is a copy from another ensemble: its list is *disowned*. Otherwise zoo.cfg may come from an old
+//! template, and the data's list counts as logged.
 
 use std::fmt;
 use std::sync::Arc;
@@ -73,7 +74,8 @@ impl Membership {
 
     /// At the start, before the active list takes the place of that in the tree.
     pub fn note_disowned(&mut self, settings: &EnsembleSettings, core: &Core) {
-        self.disowned = newer_view_in_tree(settings, core).and_then(|(view, counts)| (!counts).then_some(view.version));
+        let in_tree = newer_view_in_tree(settings, core);
+        self.disowned = in_tree.filter(|view| is_disowned(view, settings)).map(|view| view.version);
     }
 
     pub fn disowned(&self) -> Option<i64> {
@@ -99,9 +101,10 @@ impl Membership {
         self.logged = Some(next);
     }
 
-    /// Takes the newest list of this epoch's leader.
+    /// Takes the newest list of this epoch's leader. It becomes the offered one if it is newer than those known here.
     pub fn offer(&mut self, view: &View, voting: &mut Voting, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
         let Some(reconfig) = &mut settings.reconfig else { return };
+        // A logged list that the leader lacks will never be committed.
         self.logged.take_if(|logged| logged.version > view.version);
         let known = self.logged.as_ref().unwrap_or(&settings.view).version;
         let offered = Some(Arc::new(view.with_hosts_of(&settings.view))).filter(|view| view.version > known);
@@ -143,9 +146,9 @@ impl Membership {
     }
 
     /// Clients are shown a list that has become active without a transaction.
-    pub fn release_view(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
+    pub fn queue_view_for_shards(&self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if settings.reconfig.is_some() {
-            let changes = self.show_view(settings, cx.core, cx.now);
+            let changes = self.write_view_to_tree(settings, cx.core, cx.now);
             let zxid = cx.core.zxids.proposed.max(cx.core.zxids.committed);
             cx.core.waiting.push(Entry { zxid, changes, answer: None });
         }
@@ -153,7 +156,7 @@ impl Membership {
 
     /// Writes the active list into `/zookeeper/config`, unless that has it or the next one. This is no transaction:
     /// nothing below `/zookeeper/` is in the digest.
-    pub fn show_view(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
+    pub fn write_view_to_tree(&self, settings: &EnsembleSettings, core: &mut Core, now: Now) -> Changes {
         let active = &settings.view;
         let mut changes = Changes::new();
         let text = active.to_text();
@@ -256,8 +259,10 @@ impl Membership {
     /// The servers to call now. A leader tells the members that are away who leads, and so what the list is. A follower
     /// that is in no list keeps itself known to all voters, because any of them may be appointed to lead.
     pub fn due_calls(&mut self, role: &Role, mesh: &Mesh, settings: &EnsembleSettings, now: Instant) -> Vec<ServerId> {
-        let is_unlisted = || !settings.view.members.contains_key(&settings.me);
-        if settings.reconfig.is_none() || !role.is_in_epoch() || !role.leads() && !is_unlisted() {
+        let is_unlisted = !settings.view.members.contains_key(&settings.me);
+        let is_caller = settings.reconfig.is_some() && role.is_in_epoch() && (role.leads() || is_unlisted);
+        if !is_caller {
+            // The first call comes one interval after this server has become a caller.
             self.called_at = now;
         }
         if now.millis_since(self.called_at) < CALL_EVERY_MS {
@@ -265,17 +270,15 @@ impl Membership {
         }
         self.called_at = now;
         let view = &settings.view;
-        let here: Vec<ServerId> = match role {
-            Role::Leading(leader) => {
-                // Such observers learn from followers.
-                let connected = mesh.connected();
-                let elsewhere = connected.filter(|id| view.is_observer(*id) && settings.observer_master_port.is_some());
-                leader.learners().servers().map(|(_, id)| id).chain(elsewhere).chain([settings.me]).collect()
-            }
-            // Also on a connection that stands: its other end may have lost power, and has forgotten this server.
-            _ => view.observers().collect(),
+        let Role::Leading(leader) = role else {
+            // Even a connected voter is called: it may have lost power, and so have forgotten this server.
+            return view.voters().collect();
         };
-        view.members.keys().copied().filter(|id| !here.contains(id)).collect()
+        let follows = |id| leader.learners().servers().any(|(_, learner)| learner == id);
+        let has_master = |id| {
+            settings.observer_master_port.is_some() && view.is_observer(id) && mesh.connected().any(|peer| peer == id)
+        };
+        view.members.keys().copied().filter(|id| *id != settings.me && !follows(*id) && !has_master(*id)).collect()
     }
 }
 
@@ -295,25 +298,29 @@ fn write_lists(settings: &EnsembleSettings, cx: &mut Context<'_>) {
     cx.out.peer.push(PeerEffect::WriteLists(Box::new(Lists { views, own: settings.own().clone() })));
 }
 
-/// The list in the tree, if it counts and is newer than the active one.
+/// The next list, if the tree has one.
 pub fn logged_view(settings: &EnsembleSettings, core: &Core) -> Option<Arc<View>> {
-    let (view, counts) = newer_view_in_tree(settings, core)?;
-    counts.then(|| Arc::new(view.with_hosts_of(&settings.view)))
+    let view = newer_view_in_tree(settings, core).filter(|view| !is_disowned(view, settings))?;
+    Some(Arc::new(view.with_hosts_of(&settings.view)))
 }
 
-/// The list in the tree if it is newer than the active one, and whether it counts. It does not if the active list
-/// was written by hand and names other servers only.
-fn newer_view_in_tree(settings: &EnsembleSettings, core: &Core) -> Option<(View, bool)> {
-    let active = settings.reconfig.as_ref().map(|_| &settings.view)?;
-    let view = view_in_tree(core).filter(|view| view.version > active.version)?;
-    let is_shared =
-        |(id, old): (_, &ringkeeper_zab::Member)| view.members.get(id).is_some_and(|it| it.addresses == old.addresses);
-    let counts = active.version > 0 || offered(settings).is_some() || active.members.iter().any(is_shared);
-    Some((view, counts))
+/// The list in the tree, if lists may change and it is newer than the active one.
+fn newer_view_in_tree(settings: &EnsembleSettings, core: &Core) -> Option<View> {
+    settings.reconfig.as_ref()?;
+    view_in_tree(core).filter(|view| view.version > settings.view.version)
 }
 
-/// The list in `/zookeeper/config`. Data that a client has written there with `setData` is none: its version is never
-/// -1.
+fn is_disowned(in_tree: &View, settings: &EnsembleSettings) -> bool {
+    let is_handwritten = settings.view.version <= 0 && offered(settings).is_none();
+    let has_common_server = settings
+        .view
+        .members
+        .iter()
+        .any(|(id, ours)| in_tree.members.get(id).is_some_and(|theirs| theirs.addresses == ours.addresses));
+    is_handwritten && !has_common_server
+}
+
+/// The list in `/zookeeper/config`. Only a reconfig leaves the znode's version at -1; data from a `setData` is ignored.
 fn view_in_tree(core: &Core) -> Option<View> {
     let node = core.tree.get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
     View::parse(str::from_utf8(node.data()?).ok()?).ok()

@@ -52,7 +52,7 @@ impl Ensemble {
     pub fn read_view(&mut self, core: &mut Core, now: Now, out: &mut Effects) {
         self.membership.read_logged(&self.settings, core);
         self.announce_members(out);
-        self.membership.show_view(&self.settings, core, now);
+        self.membership.write_view_to_tree(&self.settings, core, now);
     }
 
     /// This server is about to lead `epoch`. The operator's list gets its first version, so that servers which come

@@ -16,24 +16,24 @@ use crate::replica::member::events::Context;
 use crate::replica::member::handlers::LeadHandler;
 use crate::replica::member::role::Role;
 
+enum Outcome {
+    /// The request is ordered or refused.
+    Answered,
+    /// The request is valid and unanswered: too few voters of this new list follow.
+    LacksQuorum(View),
+}
+
 impl LeadHandler<'_> {
     pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) {
-        if let Some(without_quorum) = self.propose_reconfig(submit, request, cx)
-            && !self.invite(submit, without_quorum, cx)
+        if let Outcome::LacksQuorum(next) = self.propose_reconfig(submit, request, cx)
+            && !self.invite(submit, next, cx)
         {
             cx.core.refuse(submit, ErrorCode::NewConfigNoQuorum, cx.now);
         }
     }
 
     /// Orders or refuses the request. The order of the checks is Apache's (parity OPE-18).
-    ///
-    /// Returns the list that it asks for, and leaves it unanswered, if nothing is missing but a quorum of that list.
-    fn propose_reconfig(
-        &mut self,
-        submit: &Submit,
-        request: &ReconfigRequest<'_>,
-        cx: &mut Context<'_>,
-    ) -> Option<View> {
+    fn propose_reconfig(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) -> Outcome {
         let next = self.ensemble.membership.requested_view(
             submit,
             request,
@@ -42,10 +42,16 @@ impl LeadHandler<'_> {
             cx,
         );
         let core = &mut cx.core;
-        let next = next.map_err(|code| core.refuse(submit, code, cx.now)).ok()?;
+        let next = match next {
+            Ok(next) => next,
+            Err(code) => {
+                core.refuse(submit, code, cx.now);
+                return Outcome::Answered;
+            }
+        };
         let prep = Prep { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
         let txn = match (prep.reconfig(next.to_text()), self.leader.has_quorum_in(&next)) {
-            (Ok(_), false) => return Some(next),
+            (Ok(_), false) => return Outcome::LacksQuorum(next),
             (Err(_), false) => Err(ErrorCode::NewConfigNoQuorum),
             (txn, true) => txn.and_then(|txn| core.admit(txn.clone()).map(|_| txn).ok_or(ErrorCode::MarshallingError)),
         };
@@ -57,7 +63,7 @@ impl LeadHandler<'_> {
             }
             Err(code) => core.refuse(submit, code, cx.now),
         }
-        None
+        Outcome::Answered
     }
 
     /// A valid `reconfig` has no quorum in `next`. Invites the guests, if any. Returns whether the request waits for
@@ -94,7 +100,10 @@ impl LeadHandler<'_> {
                 .membership
                 .requested_view(&submit, &request, &self.ensemble.voting, &self.ensemble.settings, cx)
                 .err(),
-            Ok(request::Request::Reconfig(request)) if self.propose_reconfig(&submit, &request, cx).is_none() => return,
+            Ok(request::Request::Reconfig(request)) => match self.propose_reconfig(&submit, &request, cx) {
+                Outcome::Answered => return,
+                Outcome::LacksQuorum(_) => None,
+            },
             _ => None,
         };
         cx.core.refuse(&submit, code.unwrap_or(ErrorCode::NewConfigNoQuorum), cx.now);

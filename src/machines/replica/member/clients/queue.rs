@@ -1,0 +1,126 @@
+//! Requests wait in one queue while no leader can order them, and then go on in their order.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_state::mail::{Connect, ToReplica};
+use ringkeeper_wire::base::{Instant, LinkId, Origin, SessionId, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::MasterEffect;
+
+use super::requests::{Handshake, Request, Requester, State, is_barrier};
+use crate::replica::member::Member;
+use crate::replica::member::events::Context;
+use crate::replica::member::learner::forwarding::timeout_of_creation;
+use crate::replica::member::role::Role;
+
+/// A request that waits. Shards and learners limit how many they have under way.
+pub enum Queued {
+    /// From a shard.
+    Mail(ToReplica),
+    /// From a learner of this leader.
+    Forwarded(LinkId, MasterEffect),
+    /// A local session that is to become global, with its timeout.
+    Upgrade(SessionId, i32),
+}
+
+impl Queued {
+    /// The form in which an unanswered request is submitted again. `None` for barriers and the requests of observers,
+    /// which their senders repeat.
+    pub fn of(request: Request) -> Option<Queued> {
+        let connect = |origin, session, timeout_ms| {
+            Some(Queued::Mail(ToReplica::Connect(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })))
+        };
+        match request {
+            // The only write that this member makes without a connection.
+            Request::Write(it, _) if it.origin == Origin::ELSEWHERE => {
+                Some(Queued::Upgrade(it.session, timeout_of_creation(&it)))
+            }
+            Request::Write(it, _) if it.op == OpCode::CreateSession => {
+                connect(it.origin, SessionId::NONE, timeout_of_creation(&it))
+            }
+            Request::Write(it, _) | Request::Sync(it) if !is_barrier(it.origin) => {
+                Some(Queued::Mail(ToReplica::Submit(it)))
+            }
+            Request::Handshake(Handshake { session, requester: Requester::Client(origin), timeout_ms, .. }) => {
+                connect(origin, session, timeout_ms)
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Member {
+    /// Whether a new request has to wait.
+    #[inline]
+    pub(in super::super) fn holds_requests(&self, now: Instant) -> bool {
+        !self.clients.queued.is_empty() || self.lacks_leader(now)
+    }
+
+    #[inline]
+    pub(in super::super) fn lacks_leader(&self, now: Instant) -> bool {
+        if self.clients.hold.is_some() || self.epoch_change.is_planned() {
+            return true;
+        }
+        match &self.role {
+            Role::Following(following) => following.suspicion.since().is_some() && following.is_live(),
+            // A leader that has stood still may have been replaced.
+            Role::Leading(leader) => {
+                self.false_alarms.has_paused_since(leader.led(), now)
+                    && leader.is_established()
+                    && mark("a leader orders nothing after a pause")
+            }
+            Role::Resting | Role::Looking => false,
+        }
+    }
+
+    /// Submits all queued requests in their order. `closed`: connections that have closed before the wait.
+    #[cold]
+    pub(in super::super) fn resume(&mut self, mut closed: BTreeSet<Origin>, cx: &mut Context<'_>) {
+        let queued = std::mem::take(&mut self.clients.queued);
+        for request in &queued {
+            if let Queued::Mail(ToReplica::Gone { origin, .. }) = request {
+                closed.insert(*origin);
+            }
+        }
+        for request in queued {
+            match request {
+                Queued::Mail(mail) if is_abandoned(&mail, &closed) => {}
+                Queued::Mail(mail) => self.route_mail(mail, cx),
+                Queued::Upgrade(session, timeout_ms) if self.clients.local().is_upgrading(session) => {
+                    self.clients.submit_upgrade(session, timeout_ms, &mut self.role, cx);
+                }
+                Queued::Upgrade(..) => {} // Nobody waits for that session.
+                Queued::Forwarded(link, effect) => {
+                    // A learner that has lost its link asks again on the next one.
+                    if matches!(&self.role, Role::Leading(leader) if leader.learners().has(link)) {
+                        self.on_master_effect(effect, cx);
+                    }
+                }
+            }
+        }
+    }
+
+    /// The upgrade of this local session is in the log, so the handshakes that have waited for it go on.
+    #[cold]
+    pub(in super::super) fn resume_handshakes(&mut self, session: SessionId, cx: &mut Context<'_>) {
+        while let Some(handshake) = self.clients.requests.take_handshake(session, State::Held) {
+            if let Some(Queued::Mail(mail)) = Queued::of(Request::Handshake(handshake)) {
+                self.route_mail(mail, cx);
+            }
+        }
+    }
+}
+
+/// Rule O7. The client of a closed connection may have a newer one, or a successor that has written since.
+fn is_abandoned(mail: &ToReplica, closed: &BTreeSet<Origin>) -> bool {
+    match mail {
+        ToReplica::Connect(connect) => closed.contains(&connect.origin) && mark("an abandoned handshake is dropped"),
+        ToReplica::Submit(submit) => {
+            closed.contains(&submit.origin)
+                && submit.op != OpCode::CloseSession
+                && mark("an abandoned write is dropped")
+        }
+        _ => false,
+    }
+}

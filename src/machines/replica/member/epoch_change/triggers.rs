@@ -1,0 +1,108 @@
+//! When a leader must begin a new epoch.
+//!
+//! - *Rollover.* An epoch has room for 2^32 - 1 transactions, and long before that its leader begins another one.
+//! - *A later promise.* A voter has promised a later epoch to a server that never came to lead it, and cannot follow
+//!   before the ensemble has caught up with that number.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader};
+
+use super::plan::PLAN_MS_MAX;
+use crate::replica::EnsembleSettings;
+
+/// At this counter a rollover that is due waits for no learner.
+const COUNTER_URGENT: u32 = 0xf800_0000;
+
+/// The learners have so long to renew their leases between two rollovers. Only shortened epochs end that soon.
+const RENEWAL_MS: u64 = 150;
+
+/// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could
+/// use the epochs up. The pause grows with the number of epochs that were skipped, which is a few for a real voter.
+const LATER_PROMISE_PAUSE_MS_MIN: u64 = 5_000;
+const LATER_PROMISE_PAUSE_MS_MAX: u64 = 20 * 60_000;
+
+fn later_promise_pause_ms(skipped: i64) -> u64 {
+    (LATER_PROMISE_PAUSE_MS_MAX * skipped.unsigned_abs() / EPOCH_JUMP_MAX.unsigned_abs())
+        .max(LATER_PROMISE_PAUSE_MS_MIN)
+}
+
+#[derive(Default)]
+pub struct Triggers {
+    /// The learners to which the present epoch was announced. The next rollover waits for them, because a learner that
+    /// misses an epoch may have to disconnect its clients.
+    pub awaited_learners: BTreeSet<ServerId>,
+    /// When those learners were first all synchronized in this epoch.
+    synced_at: Option<Instant>,
+    /// Since when this epoch's zxids are used up.
+    used_up_since: Option<Instant>,
+    /// Until then no epoch is ended for a voter's later promise.
+    later_promise_pause_end: Instant,
+}
+
+impl Triggers {
+    /// At each tick of a leader without a plan. Returns whether to plan an epoch now.
+    pub fn poll(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
+        // Before it is established, a leader has the last epoch's zxid. And a leader that is losing its quorum must not
+        // hold its clients on top of syncLimit (invariant 37).
+        leader.is_answered()
+            && (self.poll_later_promise(leader, now) || self.poll_rollover(leader, last, settings, now))
+    }
+
+    fn poll_later_promise(&mut self, leader: &Leader, now: Instant) -> bool {
+        if !leader.is_outgrown() || now < self.later_promise_pause_end {
+            return false;
+        }
+        tracing::info!(epoch = leader.next_epoch(), "a voter has accepted a later epoch: starting a new epoch");
+        self.later_promise_pause_end = now.plus_ms(later_promise_pause_ms(leader.next_epoch() - leader.epoch()));
+        true
+    }
+
+    fn poll_rollover(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
+        let are_synced = !leader.is_synchronizing() && leader.are_all_synced(&self.awaited_learners);
+        if are_synced {
+            self.synced_at.get_or_insert(now);
+        }
+        if last.counter() < settings.epoch_txns_max {
+            return false;
+        }
+        let are_renewing_leases = !self.awaited_learners.is_empty()
+            && self.synced_at.is_some_and(|synced_at| now.millis_since(synced_at) < RENEWAL_MS)
+            && mark("a rollover waits for new leases");
+        // A learner that is being synchronized would have to begin anew, so it gets the time that it may take. No more:
+        // new learners could keep arriving for ever.
+        let used_up_since = *self.used_up_since.get_or_insert(now);
+        let cannot_wait = now.millis_since(used_up_since) > settings.init_ms() || last.counter() >= COUNTER_URGENT;
+        let is_due = cannot_wait || are_synced && !are_renewing_leases;
+        if is_due {
+            tracing::info!(%last, "the zxid counter is exhausted: starting a new epoch");
+        }
+        is_due
+    }
+
+    /// A learner that is still on its way into the announced epoch would miss the announcement of another.
+    pub fn on_announced(&mut self, now: Instant) {
+        self.later_promise_pause_end = self.later_promise_pause_end.max(now.plus_ms(PLAN_MS_MAX));
+    }
+
+    pub fn on_term_begun(&mut self) {
+        self.used_up_since = None;
+        self.synced_at = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_real_voter_waits_for_seconds_and_the_epochs_last_for_weeks_against_a_false_one() {
+        assert_eq!([1, 100].map(later_promise_pause_ms), [5_000; 2]);
+        for skipped in (0..=20).map(|bits| 1 << bits) {
+            let days = (i64::from(i32::MAX) / skipped) as u64 * later_promise_pause_ms(skipped) / 86_400_000;
+            assert!(days >= 28, "{days} days in steps of {skipped}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Each transaction carries the digest of the leader's tree, and a learner compares its own tree with that.
+//!
+//! Under a ringkeeper leader a difference is a dispute (`election/voting.rs`). Apache's digests are sometimes wrong for
+//! a moment, so under Apache the learner serves on. If the difference lasts, the learner takes the leader's snapshot.
+//! But first it polls the voters: the leader must keep a quorum of *supporters* while this learner is away.
+
+use std::collections::BTreeSet;
+
+use ringkeeper_state::mail::metrics::Counter;
+use ringkeeper_wire::base::{Instant, ServerId, Zxid};
+use ringkeeper_wire::codec::txn::{DIGEST_VERSION, TxnDigest};
+use ringkeeper_wire::marks::mark;
+
+use super::following::Following;
+use crate::replica::core::Core;
+use crate::replica::member::ensemble::Ensemble;
+use crate::replica::member::events::Context;
+use crate::replica::member::role::Departure;
+
+/// A wrong digest of Apache's lasts only while it has writes outstanding. After so long the trees do differ.
+const LASTING_MS: u64 = 10_000;
+const POLL_MS: u64 = 500;
+
+pub enum DigestCheck {
+    Agrees,
+    /// The transaction is logged without its digest, which would stop the next start.
+    Tolerated,
+    Disputed,
+}
+
+/// All digests of Apache's leader from `since` to `last` have differed.
+struct Difference {
+    since: Instant,
+    last: Instant,
+    /// When the voters were last asked whom they follow.
+    polled: Instant,
+    /// The voters that have answered since then that they follow the same leader.
+    supporters: BTreeSet<ServerId>,
+}
+
+#[derive(Default)]
+pub struct Digests {
+    /// The snapshot may show transactions that follow it: digests mean nothing until the first one matches.
+    is_fuzzy: bool,
+    difference: Option<Difference>,
+}
+
+impl Digests {
+    pub fn on_snapshot(&mut self) {
+        self.is_fuzzy = true;
+    }
+
+    /// A transaction has been applied. `is_apache`: the leader is Apache's, whose digests are sometimes wrong.
+    pub fn check(
+        &mut self,
+        zxid: Zxid,
+        promised: Option<TxnDigest>,
+        is_apache: impl FnOnce() -> bool,
+        core: &mut Core,
+        now: Instant,
+    ) -> DigestCheck {
+        let digest = core.tree.digest();
+        let Some(promised) = promised.filter(|promised| promised.version == DIGEST_VERSION) else {
+            return DigestCheck::Agrees;
+        };
+        if promised.tree == digest {
+            self.is_fuzzy = false;
+            self.difference = None;
+            return DigestCheck::Agrees;
+        }
+        if self.is_fuzzy {
+            return if is_apache() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
+        }
+        core.telemetry.metrics.count(Counter::DigestMismatchesCount);
+        if !(is_apache() && mark("Apache's digest is advice")) {
+            tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
+            return DigestCheck::Disputed;
+        }
+        if self.difference.is_none()
+            && let Some(left_out) = core.telemetry.session_log.allow(now)
+        {
+            tracing::warn!(code = "RK3201", %zxid, left_out, "the digest of Apache's leader differs from this tree's; still serving");
+        }
+        let difference = self.difference.get_or_insert(Difference {
+            since: now,
+            last: now,
+            polled: now,
+            supporters: BTreeSet::new(),
+        });
+        difference.last = now;
+        DigestCheck::Tolerated
+    }
+
+    /// This server says that it follows the same leader, or is that leader.
+    pub fn on_supporter(&mut self, server: ServerId) {
+        if let Some(difference) = &mut self.difference {
+            difference.supporters.insert(server);
+        }
+    }
+
+    /// Now and then, while a difference lasts: the supporters since the last time. The caller asks the voters anew.
+    fn poll_for_healing(&mut self, now: Instant) -> Option<BTreeSet<ServerId>> {
+        let difference = self.difference.as_mut()?;
+        let since_poll_ms = now.millis_since(difference.polled);
+        if difference.last.millis_since(difference.since) < LASTING_MS || since_poll_ms < POLL_MS {
+            return None;
+        }
+        difference.polled = now;
+        let supporters = std::mem::take(&mut difference.supporters);
+        let are_fresh = since_poll_ms < 2 * POLL_MS;
+        Some(if are_fresh { supporters } else { BTreeSet::new() })
+    }
+}
+
+/// Leaves for a snapshot only while the other voters are a quorum without this one. Of several ringkeepers that differ,
+/// each counts only on those with lower ids, so they do not all leave at once.
+pub fn heal_when_spared(
+    following: &mut Following,
+    ensemble: &mut Ensemble,
+    cx: &mut Context<'_>,
+) -> Result<(), Departure> {
+    let Some(supporters) = following.digests.poll_for_healing(cx.now.mono) else { return Ok(()) };
+    let is_apache = |voter| ensemble.voting.mesh().is_unstamped(voter);
+    let stays = |voter| supporters.contains(&voter) && (voter < ensemble.settings.me || is_apache(voter));
+    if ensemble.settings.observer || ensemble.settings.view.has_quorum_of(stays) {
+        ensemble.dialler.ask_for_snapshot();
+        return Err(Departure::dropping_clients("the tree keeps differing from the leader's: a snapshot is asked for"));
+    }
+    ensemble.ask_voters(cx);
+    Ok(())
+}
