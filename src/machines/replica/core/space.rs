@@ -341,7 +341,7 @@ impl DiskHandler<'_> {
             now,
             out,
         );
-        if self.storage.has_lost_its_snapshot()
+        if self.storage.has_publishing_failed()
             && self.storage.snapshots.space.lack.lineage.is_none()
             && !self.storage.failed
         {
@@ -489,7 +489,7 @@ impl Storage {
     }
 
     /// Whether the snapshot of a new lineage has failed, and nothing else is done about that lineage yet.
-    pub fn has_lost_its_snapshot(&self) -> bool {
+    pub fn has_publishing_failed(&self) -> bool {
         matches!(self.lineage, LineageState::Writing(_)) && !self.snapshots.is_open()
     }
 

@@ -8,6 +8,7 @@
 //! the one before.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use ringkeeper_state::journal::BatchId;
 use ringkeeper_state::mail::{Service, ToReplica};
@@ -123,6 +124,7 @@ impl Member {
             member.ensemble.tick_membership(&member.role, cx);
             member.tick_role(cx);
         });
+        // The duties of a role that has outlasted its tick, and the deadlines of a planned epoch and of the hold.
         self.handle(turn, |member, cx| {
             if let Role::Leading(leader) = &mut member.role {
                 member.ensemble.agree_on_identity(leader);
@@ -138,6 +140,7 @@ impl Member {
                 member.ensemble.review_peers(leader, cx.core);
             }
         });
+        // What a member without a leader waits for.
         self.handle(turn, |member, cx| {
             member.serve_read_only_when_due(cx);
             for link in member.links.overdue(member.ensemble.settings.init_ms(), cx.now.mono) {
@@ -145,14 +148,16 @@ impl Member {
             }
             member.end_rest_when_ready(cx);
         });
+        // Housekeeping: warnings, expiry and disk space.
         self.handle(turn, |member, cx| {
             member.diagnostics.tick(&member.role, &member.ensemble, &member.stalls, cx.now.mono);
             member.expire_sessions(cx);
             if member.role.orders() && !cx.core.restore.is_under_way() {
-                cx.core.reap(cx.now);
+                cx.core.reap(cx.now); // Empty containers, and znodes whose TTL has passed.
             }
-            let is_journal_needed = member.role.learners().is_some_and(|learners| learners.need_journal());
-            if !is_journal_needed && !member.learner_sync.reads_journal() && member.role.is_in_epoch() {
+            let is_journal_needed = member.role.learners().is_some_and(|learners| learners.need_journal())
+                || member.learner_sync.reads_journal();
+            if !is_journal_needed && member.role.is_in_epoch() {
                 cx.core.storage.purge_when_due(cx.core.zxids.committed, cx.now, cx.out);
             }
             member.manage_space(cx);
@@ -213,6 +218,7 @@ impl Member {
             self.handle(turn, |member, cx| member.resume(BTreeSet::new(), cx));
         }
         self.handle(turn, |member, cx| {
+            // A list of servers that has become active in this turn may have appointed a leader for a new role.
             if member.ensemble.voting.has_appointment() {
                 let why = "the new list of servers gives this one another role, or another leader";
                 member.leave_role(Departure::dropping_clients(why), cx);
@@ -237,9 +243,10 @@ impl Member {
             let Core { telemetry, zxids, .. } = &mut *turn.core;
             telemetry.ack_timer.on_turn_end(leader, zxids.proposed, turn.now.mono, &mut telemetry.metrics);
         }
-        if !self.data.is_log_ahead_of_epoch(&self.ensemble.settings, turn.core)
-            && !self.ensemble.voting.is_tree_tainted()
-        {
+        // No snapshot is made of transactions that are disputed, or are of an unfinished synchronization.
+        let is_tree_in_doubt = self.data.is_log_ahead_of_epoch(&self.ensemble.settings, turn.core)
+            || self.ensemble.voting.is_tree_tainted();
+        if !is_tree_in_doubt {
             turn.core.disk().start_due_snapshot(self.data.snapshot_epoch(&self.role).0, turn.now, turn.out);
         }
         turn.core.disk().open_waiting_snapshot(turn.now, turn.out);
@@ -263,87 +270,11 @@ impl Member {
     fn route_peer_news(&mut self, news: PeerNews<'_>, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         match news {
-            PeerNews::Accepted { link, port, from } => {
-                self.links.note_caller(link, from, cx.now.wall);
-                match port {
-                    PeerPort::Election => {
-                        self.links.set(link, LinkKind::Election);
-                        self.ensemble.voting.on_accepted(link, from, cx);
-                    }
-                    PeerPort::Quorum => self.accept_learner(link, from.ip(), cx),
-                    PeerPort::Observers => match self.role.master() {
-                        Some(Master::OfObservers(master)) => {
-                            self.links.set(link, LinkKind::Learner);
-                            cx.steps.master(|out| master.on_link(link, from.ip(), now, out));
-                        }
-                        _ => cx.out.peer.push(PeerEffect::Close { link }),
-                    },
-                }
-            }
-            PeerNews::Connected { link } => match self.links.get(link) {
-                Some(LinkKind::Election) => self.ensemble.voting.on_connected(link, cx),
-                Some(LinkKind::Leader) => {
-                    if let Some(following) = self.role.following() {
-                        cx.steps.learner(|out| following.learner.on_connected(now, out));
-                    }
-                }
-                Some(LinkKind::DialCheck) => {
-                    self.dial_checks.on_connected(link, now);
-                    self.close_link(link, cx.out);
-                }
-                Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
-            },
-            PeerNews::Bytes { link, bytes } => match self.links.get(link) {
-                Some(LinkKind::Election) => self.ensemble.voting.on_bytes(link, bytes, cx),
-                Some(LinkKind::Learner) => {
-                    if let Some(mut master) = self.role.master() {
-                        master.on_bytes(link, bytes, &mut self.clients, cx);
-                    }
-                }
-                Some(LinkKind::Leader) => {
-                    if let Some(mut handler) = self.follow_handler() {
-                        handler.on_bytes(bytes, cx);
-                    }
-                }
-                Some(LinkKind::Early { .. }) => {
-                    let has_room = self.links.buffer_early(link, bytes);
-                    if !has_room {
-                        self.close_link(link, cx.out);
-                    }
-                }
-                Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
-            },
-            PeerNews::Drained { link } => match self.links.get(link) {
-                Some(LinkKind::Learner) => {
-                    if let Some(learners) = self.role.learners() {
-                        cx.steps.master(|out| learners.on_drained(link, now, out));
-                    }
-                }
-                Some(LinkKind::Leader) => {
-                    if let Some(following) = self.role.following() {
-                        following.connection.on_drained(cx.out);
-                    }
-                }
-                _ => {}
-            },
-            PeerNews::Closed { link } => match self.links.remove(link) {
-                Some(LinkKind::Election) => self.ensemble.voting.on_closed(link, cx),
-                Some(LinkKind::Learner) => {
-                    self.learner_sync.forget_stretch(link, cx.out);
-                    if let Some(learners) = self.role.learners() {
-                        learners.on_gone(link);
-                    }
-                }
-                Some(LinkKind::Leader) => {
-                    if let Some(mut handler) = self.liveness_handler()
-                        && let Err(departure) = handler.on_link_closed(now)
-                    {
-                        self.leave_role(departure, cx);
-                    }
-                }
-                Some(LinkKind::DialCheck) => self.dial_checks.on_failed(link),
-                Some(LinkKind::Early { .. }) | None => {}
-            },
+            PeerNews::Accepted { link, port, from } => route_accepted(self, link, port, from, cx),
+            PeerNews::Connected { link } => route_connected(self, link, cx),
+            PeerNews::Bytes { link, bytes } => route_bytes(self, link, bytes, cx),
+            PeerNews::Drained { link } => route_drained(self, link, cx),
+            PeerNews::Closed { link } => route_closed(self, link, cx),
             PeerNews::EpochWritten { file, epoch } => {
                 self.stalls.on_file_written();
                 self.data.on_epoch_written(file, Epoch(epoch), cx);
@@ -368,6 +299,103 @@ impl Member {
                 }
             }
         }
+    }
+}
+
+// News of a link goes to the machine that the link is for.
+
+fn route_accepted(member: &mut Member, link: LinkId, port: PeerPort, from: SocketAddr, cx: &mut Context<'_>) {
+    member.links.note_caller(link, from, cx.now.wall);
+    match port {
+        PeerPort::Election => {
+            member.links.set(link, LinkKind::Election);
+            member.ensemble.voting.on_accepted(link, from, cx);
+        }
+        PeerPort::Quorum => member.accept_learner(link, from.ip(), cx),
+        PeerPort::Observers => match member.role.master() {
+            Some(Master::OfObservers(master)) => {
+                member.links.set(link, LinkKind::Learner);
+                cx.steps.master(|out| master.on_link(link, from.ip(), cx.now.mono, out));
+            }
+            _ => cx.out.peer.push(PeerEffect::Close { link }),
+        },
+    }
+}
+
+fn route_connected(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
+    match member.links.get(link) {
+        Some(LinkKind::Election) => member.ensemble.voting.on_connected(link, cx),
+        Some(LinkKind::Leader) => {
+            if let Some(following) = member.role.following() {
+                cx.steps.learner(|out| following.learner.on_connected(cx.now.mono, out));
+            }
+        }
+        Some(LinkKind::DialCheck) => {
+            member.dial_checks.on_connected(link, cx.now.mono);
+            member.close_link(link, cx.out);
+        }
+        Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
+    }
+}
+
+#[inline]
+fn route_bytes(member: &mut Member, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
+    match member.links.get(link) {
+        Some(LinkKind::Election) => member.ensemble.voting.on_bytes(link, bytes, cx),
+        Some(LinkKind::Learner) => {
+            if let Some(mut master) = member.role.master() {
+                master.on_bytes(link, bytes, &mut member.clients, cx);
+            }
+        }
+        Some(LinkKind::Leader) => {
+            if let Some(mut handler) = member.follow_handler() {
+                handler.on_bytes(bytes, cx);
+            }
+        }
+        Some(LinkKind::Early { .. }) => {
+            let has_room = member.links.buffer_early(link, bytes);
+            if !has_room {
+                member.close_link(link, cx.out);
+            }
+        }
+        Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
+    }
+}
+
+fn route_drained(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
+    match member.links.get(link) {
+        Some(LinkKind::Learner) => {
+            if let Some(learners) = member.role.learners() {
+                cx.steps.master(|out| learners.on_drained(link, cx.now.mono, out));
+            }
+        }
+        Some(LinkKind::Leader) => {
+            if let Some(following) = member.role.following() {
+                following.connection.on_drained(cx.out);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn route_closed(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
+    match member.links.remove(link) {
+        Some(LinkKind::Election) => member.ensemble.voting.on_closed(link, cx),
+        Some(LinkKind::Learner) => {
+            member.learner_sync.forget_stretch(link, cx.out);
+            if let Some(learners) = member.role.learners() {
+                learners.on_gone(link);
+            }
+        }
+        Some(LinkKind::Leader) => {
+            if let Some(mut handler) = member.liveness_handler()
+                && let Err(departure) = handler.on_link_closed(cx.now.mono)
+            {
+                member.leave_role(departure, cx);
+            }
+        }
+        Some(LinkKind::DialCheck) => member.dial_checks.on_failed(link),
+        Some(LinkKind::Early { .. }) | None => {}
     }
 }
 

@@ -1,5 +1,5 @@
-//! What a member does for ClickHouse Keeper's clients beside their requests: it tells the shards whether Keeper's writes
-//! may be announced, and carries out the words that move the leadership.
+//! What a member does for ClickHouse Keeper's clients beside their requests: it tells the shards whether Keeper's
+//! writes may be announced, and carries out the words that move the leadership.
 
 use ringkeeper_wire::base::Origin;
 use ringkeeper_zab::Leader;
@@ -12,7 +12,8 @@ use super::events::Context;
 use super::role::Role;
 use crate::admin::KeeperWord;
 
-/// On the leader: finds whether every voter could order Keeper's writes, and hands over to a voter that has sent `rqld`.
+/// On the leader: finds whether every voter could order Keeper's writes, and hands over to a voter that has sent
+/// `rqld`.
 pub fn tick(leader: &mut Leader, clients: &mut Clients, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
     if !leader.is_established() {
         return;

@@ -159,8 +159,9 @@ impl Member {
 fn begin_session_ids(ensemble: &Ensemble, core: &mut Core, now: Now) {
     let seed = ensemble.dialler.peek_random() ^ now.wall.0 as u64 ^ now.mono.0;
     core.sessions.ids.leave_gap(&mut SplitMix64(seed));
-    // Voters have different ids. Observers need not, and a wider id has its lowest byte in common with others.
-    if ensemble.settings.observer || ensemble.settings.me.0 != i64::from(core.settings.server_id) {
+    // A session id has one byte of the server's id. Observers may share an id, and a wider id may share that byte.
+    let is_id_wider = ensemble.settings.me.0 != i64::from(core.settings.server_id);
+    if ensemble.settings.observer || is_id_wider {
         core.sessions.ids.scatter();
     }
 }

@@ -8,38 +8,50 @@ use super::ensemble::Ensemble;
 use crate::replica::core::Core;
 
 impl Ensemble {
-    /// Before its first lease, a leader is judged by its vote and its past.
+    /// The ability of this learner's leader. Until the link has shown it, the leader's vote and earlier links tell.
     pub fn leader_ability(&self, learner: &Learner) -> Ability {
         match learner.leader_ability() {
             Ability::Unknown if self.voting.votes_like_apache(learner.leader()) => Ability::PlainZab,
             Ability::Unknown => match self.peers.of(learner.leader()) {
-                Ability::PlainZab => Ability::Unknown, // Its vote shows that it has been migrated since.
+                Ability::PlainZab => Ability::Unknown, // It was Apache, but no longer votes like it.
                 earlier => earlier,
             },
             shown => shown,
         }
     }
 
-    /// An Apache member ends its link at a packet beyond its limit, and can never get past such a transaction. So while
-    /// one is known, its limits hold here too. Called at each tick, and before a long write is ordered.
+    /// Whether a member that may have no link to this leader runs Apache, judged by its last vote.
+    fn has_voted_as_apache(&self, member: ServerId) -> bool {
+        // A ringkeeper's vote looks like Apache's until it has the ensemble's identity. So a vote counts only if its
+        // sender should have that identity, or if Apache has been met in this ensemble.
+        let should_have_identity = self.identity().is_some() && self.settings.view.is_voter(member);
+        let is_vote_conclusive = should_have_identity || self.peers.has_met_plain_zab;
+        let is_known_ringkeeper = self.peers.of(member) > Ability::PlainZab;
+        is_vote_conclusive && self.voting.votes_like_apache(member) && !is_known_ringkeeper
+    }
+
+    /// Takes over what the leader's links have shown. Called at each tick, and before a long write is ordered.
     pub fn review_peers(&mut self, leader: &mut Leader, core: &mut Core) {
         self.peers.clone_from(leader.review_peers());
+        self.limit_record_length(leader, core);
+    }
+
+    /// An Apache member ends its link at a packet beyond its limit, and can never get past such a transaction. So while
+    /// one is known, its limit holds here too.
+    fn limit_record_length(&self, leader: &Leader, core: &mut Core) {
         let Some(apache) = self.tuning.apache_limits else { return };
-        let view = &self.settings.view;
-        // An absent member is judged by its last vote. Ours look like Apache's until they have the ensemble's identity.
-        let is_vote_conclusive =
-            |id: ServerId| self.peers.has_met_plain_zab || self.identity().is_some() && view.is_voter(id);
-        let was_apache = |id: ServerId| self.voting.votes_like_apache(id) && self.peers.of(id) <= Ability::PlainZab;
         let has_apache =
-            leader.learners().are_mixed() || view.members.keys().any(|id| is_vote_conclusive(*id) && was_apache(*id));
+            leader.learners().are_mixed() || self.settings.view.members.keys().any(|id| self.has_voted_as_apache(*id));
         let own = self.settings.field_bytes_max.min(limits::RECORD_BYTES_MAX);
         let bytes_max = if has_apache { own.min(apache.record_bytes) } else { own };
-        if std::mem::replace(&mut core.settings.record_bytes_max, bytes_max) > bytes_max {
+        let is_lowered = bytes_max < core.settings.record_bytes_max;
+        core.settings.record_bytes_max = bytes_max;
+        if is_lowered {
             tracing::warn!(
                 code = "RK4006",
                 bytes_max,
-                "longer writes are refused while a member runs Apache, which ignores jute.maxbuffer in zoo.cfg; to allow \
-                 them, give -Djute.maxbuffer to every member"
+                "longer writes are refused while a member runs Apache, which ignores jute.maxbuffer in zoo.cfg; to \
+                 allow them, give -Djute.maxbuffer to every member"
             );
         }
     }

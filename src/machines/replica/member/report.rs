@@ -43,39 +43,27 @@ impl Member {
 
     /// To operators and probes a member without a leader does not serve, though its clients stay.
     pub fn reported_service(&self) -> Service {
-        if self.clients.hold.is_some() && !self.epoch_change.is_planned() || self.role.suspects_leader() {
-            Service::Nobody
-        } else {
-            self.clients.service()
-        }
+        let awaits_election = self.clients.hold.is_some() && !self.epoch_change.is_planned();
+        if awaits_election || self.role.suspects_leader() { Service::Nobody } else { self.clients.service() }
     }
 
     fn member_report(&self, kind: SurveyKind, core: &Core, now: Now) -> MemberReport {
         let is_serving = self.reported_service() == Service::Everybody;
-        let (peer_state, epoch) = match (&self.role, self.ensemble.voting.election().state()) {
-            (Role::Leading(leader), _) if leader.is_established() => ("leading - broadcast", Epoch(leader.epoch())),
-            (Role::Leading(leader), _) => ("leading - discovery", Epoch(leader.epoch())),
-            (Role::Following(following), PeerState::Observing) => {
-                (if is_serving { "observing - broadcast" } else { "observing - synchronization" }, following.epoch())
-            }
-            (Role::Following(following), _) => {
-                (if is_serving { "following - broadcast" } else { "following - synchronization" }, following.epoch())
-            }
-            _ => ("looking", self.data.epochs.current()),
+        let view = &self.ensemble.settings.view;
+        let voting = &self.ensemble.voting;
+        let epoch = match &self.role {
+            Role::Leading(leader) => Epoch(leader.epoch()),
+            Role::Following(following) => following.epoch(),
+            Role::Resting | Role::Looking => self.data.epochs.current(),
         };
-        let (leading, pending_proposals) = match &self.role {
-            Role::Leading(leader) => {
-                (Some(leading(leader, core.telemetry.proposal_sizes, now)), leader.outstanding_count() as u64)
-            }
-            _ => (None, self.clients.requests.outstanding_count() as u64),
-        };
-        let (leader, observers) = match &self.role {
-            Role::Following(following) => (Some(following.source()), following.observer_count()),
-            _ => (None, None),
-        };
-        let lists_sessions = leading.is_none() && kind == SurveyKind::Dump;
-        let follows = matches!(self.role, Role::Following(_)) && !self.ensemble.settings.observer;
-        let disk_lags = follows && core.storage.journal.last_durable() < core.zxids.committed.min(core.zxids.proposed);
+        let as_leader = if let Role::Leading(leader) = &self.role { Some(leader) } else { None };
+        let as_learner = if let Role::Following(following) = &self.role { Some(following) } else { None };
+        let lists_sessions = as_leader.is_none() && kind == SurveyKind::Dump;
+        let is_follower = as_learner.is_some() && !self.ensemble.settings.observer;
+        let on_disk = core.storage.journal.last_durable();
+        // `committed` may be the beginning of an epoch, which is no transaction.
+        let last_committed_txn = core.zxids.committed.min(core.zxids.proposed);
+        let disk_lags = is_follower && on_disk < last_committed_txn;
         let lacks_data = |id: &ServerId| {
             matches!(self.role, Role::Looking)
                 && self.ensemble.voting.election().is_without_history(*id)
@@ -84,32 +72,21 @@ impl Member {
         let no_quorum_reason = self.diagnostics.why_no_quorum(&self.role, &self.ensemble, &self.stalls, now.mono);
         MemberReport {
             no_quorum_reason,
-            voters_without_data: self.ensemble.settings.view.voters().filter(lacks_data).collect(),
-            foreign_members: self
-                .ensemble
-                .settings
-                .view
-                .members
-                .keys()
-                .copied()
-                .filter(|id| self.ensemble.voting.mesh().is_foreign(*id))
-                .collect(),
+            voters_without_data: view.voters().filter(lacks_data).collect(),
+            foreign_members: view.members.keys().copied().filter(|id| voting.mesh().is_foreign(*id)).collect(),
             flapping_learners: self.diagnostics.rejoins.flapping(now.mono),
-            round_trips_us: match &self.role {
-                Role::Leading(leader) => leader.learners().round_trips().collect(),
-                _ => Vec::new(),
-            },
+            round_trips_us: as_leader.map(|leader| leader.learners().round_trips().collect()).unwrap_or_default(),
             undialable_voters: self.dial_checks.closed_ports().map(|(voter, at)| (voter, at.to_string())).collect(),
             me: self.ensemble.settings.me,
             view: self.ensemble.settings.view.to_text(),
-            peer_state,
+            peer_state: peer_state(&self.role, voting.election().state(), is_serving),
             is_leaving: self.clients.is_shutting_down(),
             epoch: epoch.0,
             quorum_size: self.ensemble.settings.view.voters().count() as u64,
             election_ms: self.ensemble.voting.last_election_ms(),
             elections: self.diagnostics.elections(),
-            leader,
-            observers,
+            leader: as_learner.map(|following| following.source()),
+            observers: as_learner.and_then(|following| following.observer_count()),
             observer_links: if matches!(kind, SurveyKind::Observers { .. }) {
                 observer_links(&self.role, &self.links)
             } else {
@@ -117,14 +94,20 @@ impl Member {
             },
             observes: self.ensemble.settings.observer,
             sessions: if lists_sessions { core.sessions.table.iter().collect() } else { Vec::new() },
-            pending_proposals,
-            leading,
-            disk_lags_at: Some(core.storage.journal.last_durable()).filter(|_| disk_lags),
-            trouble: match self.stalls.is_stalled() {
-                _ if core.storage.snapshots.space.is_full() => Some(DISK_FULL),
-                true => Some("the server's disk does not answer"),
-                false => (is_serving && self.clients.leases.is_quorum_overdue(now.mono))
-                    .then_some("the server has lost touch with the quorum"),
+            pending_proposals: match as_leader {
+                Some(leader) => leader.outstanding_count() as u64,
+                None => self.clients.requests.outstanding_count() as u64,
+            },
+            leading: as_leader.map(|leader| leading(leader, core.telemetry.proposal_sizes, now)),
+            disk_lags_at: disk_lags.then_some(on_disk),
+            trouble: if core.storage.snapshots.space.is_full() {
+                Some(DISK_FULL)
+            } else if self.stalls.is_stalled() {
+                Some("the server's disk does not answer")
+            } else if is_serving && self.clients.leases.is_quorum_overdue(now.mono) {
+                Some("the server has lost touch with the quorum")
+            } else {
+                None
             },
         }
     }
@@ -150,13 +133,31 @@ impl Member {
     }
 }
 
-/// The driver knows the list of servers as it was at the start.
+/// The role and its phase of Zab, in ZooKeeper's words.
+fn peer_state(role: &Role, state: PeerState, is_serving: bool) -> &'static str {
+    let observes = state == PeerState::Observing;
+    match role {
+        Role::Leading(leader) if leader.is_established() => "leading - broadcast",
+        Role::Leading(_) => "leading - discovery",
+        Role::Following(_) if observes && is_serving => "observing - broadcast",
+        Role::Following(_) if observes => "observing - synchronization",
+        Role::Following(_) if is_serving => "following - broadcast",
+        Role::Following(_) => "following - synchronization",
+        Role::Resting | Role::Looking => "looking",
+    }
+}
+
+/// The driver's `facts` are those of the start. Returns them with what reconfigurations have changed since.
 fn host_facts(facts: &Arc<HostFacts>, settings: &EnsembleSettings) -> Arc<HostFacts> {
     let Some(reconfig) = &settings.reconfig else { return facts.clone() };
     let mut facts = HostFacts { membership: Some(settings.view.to_text()), ..HostFacts::clone(facts) };
     let client = reconfig.own.client_socket().map(|(_, port)| ("clientPort", port.to_string()));
-    for (key, now) in settings.conf_lines().into_iter().chain(client) {
-        facts.configuration.iter_mut().filter(|line| line.0 == key).for_each(|line| line.1.clone_from(&now));
+    for (key, current) in settings.conf_lines().into_iter().chain(client) {
+        for (shown_key, shown) in &mut facts.configuration {
+            if *shown_key == key {
+                shown.clone_from(&current);
+            }
+        }
     }
     Arc::new(facts)
 }

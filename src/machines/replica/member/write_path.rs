@@ -99,7 +99,8 @@ impl FollowHandler<'_> {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::warn!(
                     code = "RK4006", %session, bytes = body.len(), left_out,
-                    "closing a client's connection: its request is too long for the Apache leader, which ignores jute.maxbuffer in zoo.cfg"
+                    "closing a client's connection: its request is too long for the Apache leader, which ignores \
+                     jute.maxbuffer in zoo.cfg"
                 );
             }
             return cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
@@ -123,61 +124,75 @@ impl LeadHandler<'_> {
             let submit = remote_submit(session, cxid, OpCode::Error, body, ids);
             return core.refuse(&submit, ErrorCode::Unimplemented, now);
         };
+        let submit = remote_submit(session, cxid, op, body, ids);
         let lives = core.sessions.table.contains(session) && !core.sessions.table.is_closing(session);
         if op == OpCode::Error {
-            // A follower says this of a client of one of its observers. It may not know yet that the session has ended.
+            // An observer master has found that the client has left its observer (`FollowHandler::relay`). It may not
+            // know yet that the session has ended.
             let code = if lives { ErrorCode::SessionMoved } else { ErrorCode::SessionExpired };
-            return core.refuse(&remote_submit(session, cxid, op, body, ids), code, now);
+            return core.refuse(&submit, code, now);
         }
         if op == OpCode::CreateSession && self.clients.is_id_taken(session, core) {
-            // No learner asks twice: what it asks again in a new epoch was never ordered. Its client is disconnected.
+            // This is no repetition: a learner repeats only what was never ordered. The refusal disconnects the client.
             if let Some(left_out) = core.telemetry.session_log.allow(now.mono) {
                 tracing::warn!(code = "RK3206", %session, left_out, "refused a duplicate session id from a member");
             }
-            return core.refuse(&remote_submit(session, cxid, op, body, ids), ErrorCode::SessionMoved, now);
+            return core.refuse(&submit, ErrorCode::SessionMoved, now);
         }
-        // Apache waits for the learner's next ping to know that the session lives, and may be too late.
+        // The request is a touch. Apache waits for the learner's next ping to know that, and may be too late.
         core.sessions.table.vouch(session, core.sessions.clock.now(), None);
-        if op == OpCode::Sync {
-            Master::Leader(self.leader).send_proposals(cx); // The answer must come behind the proposals before it.
-            return cx.steps.leader(|out| self.leader.sync(link, out));
-        }
-        if op == OpCode::CreateSession {
-            let timeout_ms = Reader::new(&body).i32().unwrap_or(core.settings.tick_ms as i32 * 2);
-            core.sessions.ids.note_new(session);
-            core.note_session_before(core.zxids.proposed.next(), session);
-            core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
-            core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
-            let (zxid, changes) = core.propose(session, cxid, &Admitted::create_session(timeout_ms), now);
-            return core.waiting.push(Entry { zxid, changes, answer: None });
-        }
-        if op == OpCode::CloseSession && lives {
-            let is_elsewhere = core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link));
-            // The end may be a client's wish, the operator's, or an expiry at the learner: all look the same. If a
-            // connection of this server has the session by now, it did not ask for the end.
-            core.end_session_for(session, cxid, &ids, now);
-            if cxid == Xid::default() && is_elsewhere {
-                self.leader.note_expiry_of(session, core.zxids.proposed);
+        match op {
+            OpCode::Sync => {
+                Master::Leader(self.leader).send_proposals(cx); // The answer must come behind the proposals before it.
+                cx.steps.leader(|out| self.leader.sync(link, out));
             }
-            return;
+            OpCode::CreateSession => open_learners_session(link, &submit, cx),
+            OpCode::CloseSession if lives => self.close_learners_session(link, &submit, cx),
+            OpCode::CloseSession => core.refuse(&submit, ErrorCode::SessionExpired, now),
+            _ => match self.claim_for_learner(session, lives, link, core) {
+                Ok(()) => {
+                    self.order(&submit, cx);
+                }
+                Err(code) => core.refuse(&submit, code, now),
+            },
         }
-        let submit = remote_submit(session, cxid, op, body, ids);
-        let owner = core.sessions.table.owner(session);
-        if owner.is_none() && op != OpCode::CloseSession && self.clients.may_be_local_elsewhere(session, core) {
-            self.order(&submit, cx);
-            return;
+    }
+
+    /// (3) Rule O1: checks that the learner on `link` may write for the session. That link becomes the owner of a
+    /// session that has none, or that the learner had on an earlier link. `lives`: the session is global and open.
+    #[inline]
+    fn claim_for_learner(
+        &self,
+        session: SessionId,
+        lives: bool,
+        link: LinkId,
+        core: &mut Core,
+    ) -> Result<(), ErrorCode> {
+        match core.sessions.table.owner(session) {
+            None if self.clients.may_be_local_elsewhere(session, core) => Ok(()),
+            _ if !lives => Err(ErrorCode::SessionExpired),
+            None => {
+                core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
+                Ok(())
+            }
+            Some(owner) if owner == Owner::Learner(link) => Ok(()),
+            Some(_) => {
+                let is_reclaimed = reclaim_session(session, link, self.leader.learners(), core);
+                if is_reclaimed { Ok(()) } else { Err(ErrorCode::SessionMoved) }
+            }
         }
-        if !lives {
-            return core.refuse(&submit, ErrorCode::SessionExpired, now);
+    }
+
+    /// (4) A learner ends a session: for its client, for the operator, or because it has expired there.
+    fn close_learners_session(&mut self, link: LinkId, close: &Submit, cx: &mut Context<'_>) {
+        let session = close.session;
+        let is_elsewhere = cx.core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link));
+        let is_from_a_server = close.xid == Xid::default();
+        cx.core.end_session_for(session, close.xid, &close.ids, cx.now);
+        if is_from_a_server && is_elsewhere {
+            // To the member that serves the client this is an expiry, so leases must name it (rule L7).
+            self.leader.note_expiry_of(session, cx.core.zxids.proposed);
         }
-        // Rule O1.
-        match owner {
-            None => core.sessions.table.set_owner(session, Some(Owner::Learner(link))),
-            Some(owner) if owner == Owner::Learner(link) => {}
-            Some(_) if reclaim_session(session, link, self.leader.learners(), core) => {}
-            Some(_) => return core.refuse(&submit, ErrorCode::SessionMoved, now),
-        }
-        self.order(&submit, cx);
     }
 
     /// (4) A request of this leader's own client. It is remembered, in case the leader is deposed before the answer.
@@ -185,7 +200,8 @@ impl LeadHandler<'_> {
     fn order_own(&mut self, submit: Submit, cx: &mut Context<'_>) {
         let place = cx.core.waiting.next_place();
         let is_sync = self.order(&submit, cx);
-        if cx.core.waiting.next_place() > place {
+        let is_answer_queued = cx.core.waiting.next_place() > place; // That of a parked `reconfig` is not.
+        if is_answer_queued {
             let request = if is_sync { Request::Sync(submit) } else { Request::Write(submit, None) };
             self.clients.requests.push(request, State::Ordered(cx.core.zxids.proposed, place));
         }
@@ -204,7 +220,8 @@ impl LeadHandler<'_> {
             self.reconfigure(submit, request, cx);
             return false;
         }
-        if submit.op != OpCode::Sync || request().is_err() {
+        let is_valid_sync = submit.op == OpCode::Sync && request().is_ok();
+        if !is_valid_sync {
             let ephemerals = self.clients.may_own_ephemerals(submit.session, &self.ensemble.settings, cx.core);
             cx.core.order(submit, ephemerals, cx.now);
             return false;
@@ -255,7 +272,11 @@ impl FollowHandler<'_> {
         let mut without_digest = None;
         match self.following.digests.check(zxid, digest, is_apache, cx.core, cx.now.mono) {
             DigestCheck::Agrees => {}
-            DigestCheck::Tolerated => txn::encode(without_digest.insert(Vec::new()), &header, &txn, None),
+            DigestCheck::Tolerated => {
+                let mut encoded = Vec::new();
+                txn::encode(&mut encoded, &header, &txn, None);
+                without_digest = Some(encoded);
+            }
             DigestCheck::Disputed => {
                 self.ensemble.voting.dispute(zxid);
                 return Err(bad_proposal(zxid, "the tree's digest is not the one the leader has"));
@@ -263,6 +284,7 @@ impl FollowHandler<'_> {
         }
         cx.core.telemetry.note_digest(zxid, cx.core.tree.digest());
 
+        // What the transaction changes beside the tree: sessions, and the list of servers.
         let mut upgraded = None;
         match txn {
             Txn::CreateSession { timeout_ms } => {
@@ -270,18 +292,22 @@ impl FollowHandler<'_> {
                 upgraded = self.clients.finish_upgrade(header.session, cx.core).then_some(header.session);
             }
             // A client that has closed its session is answered. One whose session has expired is disconnected.
-            Txn::CloseSession { .. } => answer = answer.or(self.on_session_closed(&header, cx.core)),
+            Txn::CloseSession { .. } => {
+                let hang_up = self.on_session_closed(&header, cx.core);
+                answer = answer.or(hang_up);
+            }
             Txn::Reconfig { .. } => self.ensemble.on_view_logged(Some(self.following), cx),
+            // A move is logged as this error (rule O2).
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
                 answer = self.on_session_moved(&header, cx.core).or(answer);
             }
-            // The leader has refused to open the session.
+            // A createSession has the cxid 0: the leader has refused to open the session.
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.following.take_opening(header.session),
             _ => {}
         }
         cx.core.waiting.push(Entry { zxid, changes, answer });
 
-        drop(txn);
+        drop(txn); // It borrows `record`, which is logged now.
         let record = without_digest.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
         cx.core.tree.checkpoint(zxid);
@@ -329,8 +355,8 @@ impl FollowHandler<'_> {
     /// (9) At the end of a turn, a follower commits what its leader's disk and its own have (rule C2).
     #[inline]
     pub fn commit_early(&mut self, cx: &mut Context<'_>) -> Result<(), Departure> {
-        while let Some(zxid) =
-            self.learner_sync.first_uncommitted().filter(|it| *it <= self.following.learner.quorum_point())
+        while let Some(zxid) = self.learner_sync.first_uncommitted()
+            && zxid <= self.following.learner.quorum_point()
             && self.following.awaits_commit(zxid)
             && self.ensemble.tuning.early_commit_from_us.is_some()
             && mark("a follower commits early")
@@ -361,6 +387,20 @@ impl FollowHandler<'_> {
         }
         Ok(())
     }
+}
+
+/// (4) Proposes the createSession that the learner on `link` has forwarded.
+fn open_learners_session(link: LinkId, creation: &Submit, cx: &mut Context<'_>) {
+    let core = &mut *cx.core;
+    let session = creation.session;
+    let default_min_timeout_ms = core.settings.tick_ms as i32 * 2;
+    let timeout_ms = Reader::new(&creation.body).i32().unwrap_or(default_min_timeout_ms);
+    core.sessions.ids.note_new(session);
+    core.note_session_before(core.zxids.proposed.next(), session);
+    core.sessions.table.open(session, timeout_ms, core.sessions.clock.now());
+    core.sessions.table.set_owner(session, Some(Owner::Learner(link)));
+    let (zxid, changes) = core.propose(session, creation.xid, &Admitted::create_session(timeout_ms), cx.now);
+    core.waiting.push(Entry { zxid, changes, answer: None });
 }
 
 /// A request that no connection of this server waits for.

@@ -38,7 +38,7 @@ impl Barriers {
             Role::Following(following) if following.has_lease => {
                 self.forward(submit.origin, submit.xid, following, requests, cx)
             }
-            _ => {} // One of the next two methods takes it up.
+            _ => {} // `confirm_again` or `forward_again` takes it up.
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper_state::session::Owner;
+use ringkeeper_state::session::{Owner, SessionTable};
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, limits};
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::sessions::{KnownTo, TouchRecord, earliest_expiry};
@@ -16,6 +16,14 @@ use crate::replica::member::learner::following::Following;
 /// How often an observer master scans all sessions while a disconnected observer may still be serving.
 const VOUCH_EVERY_MS: u64 = 150;
 
+/// Without leases, the loss of a quorum is noticed hop by hop: by the old leader, and then by its follower.
+const UNLEASED_HOPS_MAX: u64 = 2;
+
+/// How long one such hop may take: `syncLimit`, which is checked once in a tick.
+fn unleased_hop_ms(settings: &EnsembleSettings) -> u64 {
+    settings.sync_ms() + settings.tick_ms
+}
+
 /// Expiry state, reset for each term as leader.
 #[derive(Default)]
 pub struct Expiry {
@@ -23,10 +31,17 @@ pub struct Expiry {
     earlier_leader_until: Instant,
     /// When an observer master has last touched the sessions of lost observers.
     vouched_at: Instant,
-    /// For sessions without an owner: the member that has reported them; `None` if several have.
-    claims: BTreeMap<SessionId, Option<ServerId>>,
-    /// The link whose bytes are being handled.
+    /// Who has reported the sessions that have no owner, as those of clients that were held through the election.
+    claims: BTreeMap<SessionId, Claimant>,
+    /// The link whose bytes are being handled, and so the source of the touches in [`Expiry::on_reported`].
     pub reporter: Option<LinkId>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Claimant {
+    Only(ServerId),
+    /// Several members, or one whose link has ended.
+    Unknown,
 }
 
 impl Expiry {
@@ -45,12 +60,12 @@ impl Expiry {
         let now = core.sessions.clock.now();
         // All shards, and the learners that still report, have reported their touches up to this time.
         let through = core.sessions.clock.confirmed().min(now.minus_ms(learners.report_age_ms()));
-        let unleased_ms = if learners.were_mixed() { 2 * (settings.sync_ms() + settings.tick_ms) } else { 0 };
-        // Each session whose timeout has passed lives on if the closure says so.
-        core.sessions.table.postpone_each(through, now, |sessions, session| {
+        let unleased_ms = if learners.were_mixed() { UNLEASED_HOPS_MAX * unleased_hop_ms(settings) } else { 0 };
+        // Asked of each session whose timeout has passed.
+        let may_be_alive = |sessions: &SessionTable, session| {
             let owner = sessions.owner(session);
             if let Some(Owner::Conn(_)) = owner {
-                return false;
+                return false; // Its client is this server's own, so no touch is unreported.
             }
             let mut silent_ms = sessions.last_touch(session).map_or(0, |at| now.millis_since(at));
             let mut timeout_ms = sessions.longest_timeout_ms(session).unwrap_or(0);
@@ -65,14 +80,18 @@ impl Expiry {
                     timeout_ms = raised_ms;
                 }
             }
-            // On a time line where now is 0.
-            let ago = |ms: u64| -(ms as i64);
+            // `earliest_expiry` takes points in time, so the ages are counted back from an arbitrary one.
+            const NOW: i64 = 0;
+            let ago = |ms: u64| NOW - ms as i64;
             let served_until = self.ms_since_possible_service(session, owner, learners).map(ago);
-            earliest_expiry(ago(silent_ms), KnownTo::Leader { unleased_ms }, served_until, timeout_ms) >= 0
-        });
-        // Rule E4: the sessions that have been silent since an earlier epoch.
-        let served_until = learners.stopped_ms(|_, _| true).map(|ms| cx.now.mono.minus_ms(ms));
-        for session in touches.take_expired(cx.now.mono.minus_ms(now.millis_since(through)), served_until) {
+            earliest_expiry(ago(silent_ms), KnownTo::Leader { unleased_ms }, served_until, timeout_ms) >= NOW
+        };
+        core.sessions.table.postpone_each(through, now, may_be_alive);
+
+        // Rule E4: the sessions that have been silent since an earlier epoch. Their record uses the monotonic clock.
+        let through_mono = cx.now.mono.minus_ms(now.millis_since(through));
+        let served_until = learners.stopped_ms(any_learner).map(|ms| cx.now.mono.minus_ms(ms));
+        for session in touches.take_expired(through_mono, served_until) {
             core.sessions.table.expire_next(session);
         }
         core.expire_sessions(through, cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
@@ -84,24 +103,24 @@ impl Expiry {
             (Some(Owner::Conn(_)), _) => None,
             (Some(Owner::Learner(link)), _) => learners.stopped_ms(|other, _| other == link),
             (Some(Owner::Member(server)), _) => learners.stopped_ms(|_, other| other == server),
-            (None, Some(Some(server))) if mark("a kept session has been claimed") => {
+            (None, Some(Claimant::Only(server))) if mark("a kept session has been claimed") => {
                 learners.stopped_ms(|_, other| other == *server)
             }
             // Its client may have kept its connection to any member through the election.
-            (None, _) => learners.stopped_ms(|_, _| true),
+            (None, _) => learners.stopped_ms(any_learner),
         }
     }
 
     /// A learner reports these touches.
     pub fn on_reported(&mut self, sessions: Vec<(SessionId, i32)>, leader: &Leader, core: &mut Core) {
-        let server =
-            leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter).map(|(_, server)| server);
+        let learner = leader.learners().servers().find(|(link, _)| Some(*link) == self.reporter);
+        let reporter = learner.map_or(Claimant::Unknown, |(_, server)| Claimant::Only(server));
         for (session, timeout_ms) in sessions {
             core.sessions.table.vouch(session, core.sessions.clock.now(), Some(timeout_ms));
             if core.sessions.table.owner(session).is_none() && core.sessions.table.contains(session) {
-                let claimant = self.claims.entry(session).or_insert(server);
-                if *claimant != server {
-                    *claimant = None;
+                let claimant = self.claims.entry(session).or_insert(reporter);
+                if *claimant != reporter {
+                    *claimant = Claimant::Unknown;
                 }
             }
         }
@@ -111,10 +130,10 @@ impl Expiry {
     fn check_earlier_leader(&mut self, leader: &mut Leader, settings: &EnsembleSettings, now: Instant) {
         let is_absent = |id: &&_| **id != settings.me && !leader.learners().has_live(**id);
         let absent = settings.view.members.keys().filter(is_absent).count() as u64;
-        // Without leases, an absent old leader serves until `syncLimit`, and an absent follower of it as long again.
-        let apache_ms = absent.min(2) * (settings.sync_ms() + settings.tick_ms);
+        // If the last epoch was mixed, the absent members may be serving in it without leases.
+        let unleased_ms = absent.min(UNLEASED_HOPS_MAX) * unleased_hop_ms(settings);
         let led_ms = leader.established_ms(now);
-        if led_ms >= apache_ms {
+        if led_ms >= unleased_ms {
             leader.set_after_mixed(false);
         }
         if leader.is_after_mixed() || led_ms <= limits::LEASE_FLOOR_MS {
@@ -133,14 +152,16 @@ impl Expiry {
         let sessions = &mut cx.core.sessions.table;
         for (session, _) in Vec::from_iter(sessions.iter()) {
             let owner = sessions.owner(session);
-            if let Some((link, _)) = lost
-                .iter()
-                .find(|(link, server)| owner == Some(Owner::Learner(*link)) || owner == Some(Owner::Member(*server)))
-            {
+            let is_owner = |link, server| owner == Some(Owner::Learner(link)) || owner == Some(Owner::Member(server));
+            if let Some((link, _)) = lost.iter().find(|(link, server)| is_owner(*link, *server)) {
                 // The observer's next links have other clients, and must not keep this session alive.
                 sessions.set_owner(session, Some(Owner::Learner(*link)));
                 following.touch(sessions.live_timeout_ms(session).map(|timeout_ms| (session, timeout_ms)));
             }
         }
     }
+}
+
+fn any_learner(_: LinkId, _: ServerId) -> bool {
+    true
 }

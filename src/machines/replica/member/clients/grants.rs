@@ -1,3 +1,5 @@
+//! When a client that reconnects gets its *grant*: the answer to its handshake that gives it the session.
+//!
 //! A session's reads show all its earlier writes that will ever commit (invariant 6). So a reconnection may read only
 //! when its logged move is committed. To wait for the session's logged writes alone is not enough: an election may drop
 //! the move, and then the old member resubmits what it holds.
@@ -14,6 +16,7 @@ use ringkeeper_wire::marks::mark;
 use super::requests::Requests;
 use crate::replica::member::events::Context;
 
+/// How long a grant waits for the commit of its move before it may leave early.
 const WAIT_MS: u64 = 100;
 
 #[derive(Default)]
@@ -26,8 +29,20 @@ pub struct Grants {
 
 struct Grant {
     to: Origin,
+    /// The grant leaves by itself when this is committed.
     zxid: Zxid,
     since: Instant,
+}
+
+impl Grant {
+    /// An early grant needs a quorum that was confirmed after the handshake. That quorum has the handshake's touch
+    /// (rule L4). It has also confirmed any sync that held back commits which the client saw elsewhere.
+    fn may_leave_early(&self, quorum_confirmed_at: Instant, now: Instant) -> bool {
+        if quorum_confirmed_at <= self.since && mark("an early grant waits for a quorum") {
+            return false;
+        }
+        now.millis_since(self.since) >= WAIT_MS && mark("a reconnection waits for no disk")
+    }
 }
 
 impl Grants {
@@ -48,30 +63,38 @@ impl Grants {
         cx.core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
     }
 
-    /// Answers the handshakes that have waited too long, if a quorum was confirmed after them. That quorum has the
-    /// handshake's touch (rule L4). It has also confirmed any sync that held back commits which the client saw
-    /// elsewhere.
     pub fn tick(&mut self, quorum_confirmed_at: Instant, requests: &Requests, cx: &mut Context<'_>) {
+        self.retry_local(requests, cx);
+        self.grant_early(quorum_confirmed_at, cx);
+    }
+
+    fn retry_local(&mut self, requests: &Requests, cx: &mut Context<'_>) {
         // A restore ends all sessions, and the zxid of the backup is not committed yet.
         if cx.core.restore.is_under_way() && !self.local.is_empty() && mark("no grant leaves during a restore") {
-            self.local.drain(..).for_each(|it| cx.core.answer_now(it.origin, AnswerKind::Hangup, cx.out));
+            for connect in self.local.drain(..) {
+                cx.core.answer_now(connect.origin, AnswerKind::Hangup, cx.out);
+            }
         }
         for connect in std::mem::take(&mut self.local) {
             self.grant_local(&connect, requests, cx);
         }
+    }
+
+    /// Sends a copy of each grant that has waited too long. The original stays queued, and will release the reads.
+    fn grant_early(&mut self, quorum_confirmed_at: Instant, cx: &mut Context<'_>) {
         self.queued.retain(|grant| grant.zxid > cx.core.zxids.committed);
-        let is_due = |grant: &mut Grant| {
-            let awaits_quorum = quorum_confirmed_at <= grant.since && mark("an early grant waits for a quorum");
-            !awaits_quorum
-                && cx.now.mono.millis_since(grant.since) >= WAIT_MS
-                && mark("a reconnection waits for no disk")
-        };
-        let due = BTreeSet::from_iter(std::iter::from_fn(|| self.queued.pop_front_if(is_due)).map(|grant| grant.to));
+        let mut due = BTreeSet::new();
+        while let Some(grant) =
+            self.queued.pop_front_if(|grant| grant.may_leave_early(quorum_confirmed_at, cx.now.mono))
+        {
+            due.insert(grant.to);
+        }
         if due.is_empty() {
             return;
         }
-        let grants = cx.core.waiting.answers().filter(|it| matches!(it.kind, AnswerKind::Granted { .. }));
-        for answer in Vec::from_iter(grants.filter(|it| due.contains(&it.to)).cloned()) {
+        let grants = cx.core.waiting.answers().filter(|answer| matches!(answer.kind, AnswerKind::Granted { .. }));
+        let copies: Vec<_> = grants.filter(|answer| due.contains(&answer.to)).cloned().collect();
+        for answer in copies {
             if mark("reads wait for the move") {
                 cx.out.mail.push((answer.to.shard, ToShard::MovePending(answer.to.conn)));
             }

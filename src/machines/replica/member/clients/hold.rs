@@ -13,7 +13,6 @@ use ringkeeper_zab::detector::timers;
 use ringkeeper_zab::sessions::{Ability, Hold};
 
 use super::Clients;
-use super::moves::Doubt;
 use super::queue::Queued;
 use super::requests::{State, is_barrier};
 use crate::replica::core::Core;
@@ -23,6 +22,13 @@ use crate::replica::member::epoch_change::plan::EpochChange;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::following::Following;
 use crate::replica::member::role::Role;
+
+/// Upper bounds that exclude nothing.
+const ANY_LATER_EPOCH: Epoch = Epoch(i64::MAX);
+const WHOLE_LOG: Zxid = Zxid(i64::MAX);
+
+/// The ids that name one server. Observers without an id all register as -1 or `i64::MAX`.
+const UNIQUE_SERVER_IDS: std::ops::Range<i64> = 0..i64::MAX;
 
 impl Member {
     /// The hold for the role that is about to end. It is over at once if the clients cannot wait for an election.
@@ -35,19 +41,24 @@ impl Member {
             let waits_since = following.suspicion.since().unwrap_or(cx.now.mono);
             return self.clients.new_hold(following.epoch(), first_epoch, waits_since, &self.ensemble, cx.now.mono);
         }
+        // This server leads. It keeps no clients through an election if its disk is stalled, or in the middle of a
+        // reconfiguration or a restore.
         let is_busy = self.stalls.is_stalled()
             || self.ensemble.membership.parked().is_some()
             || cx.core.restore.is_under_way()
             || self.ensemble.voting.has_appointment();
         let lost = self.data.epochs.current();
-        let first_epoch = (!is_busy && mark("a deposed leader holds its clients")).then(|| lost.next());
+        let keeps_clients = !is_busy && mark("a deposed leader holds its clients");
+        let first_epoch = keeps_clients.then(|| lost.next());
         self.clients.new_hold(lost, first_epoch, cx.now.mono, &self.ensemble, cx.now.mono)
     }
 
     pub(in super::super) fn tick_hold(&mut self, cx: &mut Context<'_>) {
         let Some(hold) = &self.clients.hold else { return };
-        let is_hopeless = cx.now.mono.millis_since(hold.began) >= timers::restart_wait_ms(self.ensemble.tuning.hold_ms)
-            && !self.ensemble.settings.view.has_quorum_of(|id| !self.ensemble.voting.mesh().is_down(id));
+        let may_quorum_run =
+            || self.ensemble.settings.view.has_quorum_of(|id| !self.ensemble.voting.mesh().is_down(id));
+        let restart_wait_ms = timers::restart_wait_ms(self.ensemble.tuning.hold_ms);
+        let is_hopeless = cx.now.mono.millis_since(hold.began) >= restart_wait_ms && !may_quorum_run();
         if is_hopeless || hold.is_over(cx.now.mono) {
             self.clients.give_up_hold("no leader is found in time", &mut self.epoch_change, cx);
         } else if matches!(self.role, Role::Looking) {
@@ -65,16 +76,14 @@ impl Member {
         if !is_planned {
             cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
         }
-        // The leader of a planned epoch knows where each session is, so only certain moves count there.
-        self.clients.moves.disconnect_with_doubt_at_least(if is_planned { Doubt::Moved } else { Doubt::Unknown }, cx);
+        self.clients.moves.disconnect_doubted(is_planned, cx);
+        self.clients.moves.doubt_all_if_moves_were_missed(cx.core);
         if let Role::Following(following) = &mut self.role {
-            self.clients.leases.claim_sessions(
-                following,
-                |origin| epoch != hold.lost && self.clients.raised_timeouts.contains(&origin),
-                cx.core,
-            );
+            // Only the leader of the lost epoch knows the timeouts that reconnections have raised.
+            let has_unknown_timeout = |origin| epoch != hold.lost && self.clients.raised_timeouts.contains(&origin);
+            self.clients.leases.claim_sessions(following, has_unknown_timeout, cx.core);
         }
-        // Rule O5.
+        // Rule O5: the unanswered requests go first, then those that have come during the hold.
         let (unanswered, closed) = self.clients.requests.take_unanswered();
         self.clients.queued.splice(..0, unanswered.into_iter().filter_map(Queued::of));
         self.resume(closed, cx);
@@ -89,28 +98,32 @@ impl Clients {
     /// The first epoch in which a learner's clients may go on after this link; `None` if they must be disconnected.
     fn first_epoch_for_learner(&self, following: &Following, ensemble: &Ensemble, core: &Core) -> Option<Epoch> {
         let ability = ensemble.leader_ability(&following.learner);
-        let logs_moves = ability >= Ability::LogsMoves;
-        // The ability may be known from an earlier link, so no lease is needed. Tests take that away with two marks.
-        if !following.has_lease && logs_moves && !mark("a leader is lost before its first lease") {
+        if ability < Ability::LogsMoves {
+            return None;
+        }
+        // A lease shows the leader's ability. Before the first one, what an earlier link has shown is trusted.
+        let trusts_ability = following.has_lease || mark("a leader is lost before its first lease");
+        if !trusts_ability {
             return None;
         }
         // An observer master keeps the sessions of a lost observer alive, but only those that it has seen come.
         let has_master = ensemble.settings.observer && ensemble.settings.observer_master_port.is_some();
-        if !logs_moves || has_master {
+        if has_master {
             return None;
         }
+        let can_rejoin = ability >= Ability::TakesBack && self.can_rejoin_same_epoch(following, core);
+        Some(if can_rejoin { following.epoch() } else { following.epoch().next() })
+    }
+
+    /// Whether unanswered requests may be sent again on a new link to the same leader, without being ordered twice.
+    fn can_rejoin_same_epoch(&self, following: &Following, core: &Core) -> bool {
+        let trusts_ability = following.has_lease || mark("a link is reset before its first lease");
         // The leader ends the old link before it takes the new one, if it can tell that both are of one server.
-        // Observers without an id all register as -1 or `i64::MAX`.
-        let has_own_id = (0..i64::MAX).contains(&self.me.0);
+        let has_own_id = UNIQUE_SERVER_IDS.contains(&self.me.0);
         // The leader may keep a reconfiguration for a while without ordering it, and would get it twice.
         let awaits_reconfig =
             self.requests.has_write(core, |write, state| write.op == OpCode::Reconfig && state == State::Sent);
-        let can_rejoin = ability >= Ability::TakesBack
-            && (following.has_lease || mark("a link is reset before its first lease"))
-            && has_own_id
-            && !awaits_reconfig
-            && mark("clients are held for the same epoch");
-        Some(if can_rejoin { following.epoch() } else { following.epoch().next() })
+        trusts_ability && has_own_id && !awaits_reconfig && mark("clients are held for the same epoch")
     }
 
     /// `first_epoch`: the first epoch in which the clients may go on, if there is any.
@@ -125,10 +138,10 @@ impl Clients {
         // This member may miss an epoch only if that epoch's leader is sure to have logged the sessions' moves.
         let can_skip = ensemble.other_voters().all(|voter| ensemble.peers.of(voter) >= Ability::LogsMoves)
             && mark("clients are held for any later epoch");
-        let last = if can_skip { Epoch(i64::MAX) } else { lost.next() };
+        let last = if can_skip { ANY_LATER_EPOCH } else { lost.next() };
         let keeps_serving = self.service == Service::Everybody && !self.is_shutting_down();
         let epochs = if keeps_serving { first_epoch.map(|first| first..=last) } else { None };
-        // Invariant 38.
+        // No client stays for longer than `syncLimit` without a quorum (invariant 38).
         let sync_limit_end = self.leases.quorum_confirmed_at().plus_ms(ensemble.settings.sync_ms());
         let until = waits_since.plus_ms(ensemble.tuning.hold_ms).min(sync_limit_end);
         Hold { lost, began: now, until, epochs, announced: None }
@@ -159,12 +172,13 @@ impl Clients {
         }
     }
 
-    /// `epoch` begins, and the shards are about to get the end of the last one. Gives the hold up unless it leads there.
+    /// `epoch` begins, and the shards are about to get the end of the last one. Gives the hold up unless it leads
+    /// there.
     pub fn check_hold(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
             return self.give_up_hold("the journal does not tell what its clients did meanwhile", epoch_change, cx);
         }
         // As in `keep_requests`: the new epoch commits all writes in the log.
-        cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(Zxid(i64::MAX)));
+        cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(WHOLE_LOG));
     }
 }

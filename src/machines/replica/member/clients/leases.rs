@@ -32,6 +32,9 @@ pub const LEASE_REQUEST: SessionId = SessionId::NONE;
 const APACHE_EVERY_MS_MAX: u64 = 250;
 const APACHE_REQUESTS_PER_TIMEOUT: u64 = 8;
 
+/// Shards report at each tick. A request for a lease waits half a tick more for a late one.
+const SHARD_WAIT_MS: u64 = Replica::TICK_MS * 3 / 2;
+
 /// As [`Lease::reported`]: the beginning of time.
 const NO_TOUCH_ACKNOWLEDGED: Instant = Instant(0);
 
@@ -120,7 +123,7 @@ impl Leases {
             0
         };
         let has_news = self.all_reported_through() > last;
-        following.is_live() && waited_ms >= interval_ms && (has_news || waited_ms > Replica::TICK_MS * 3 / 2)
+        following.is_live() && waited_ms >= interval_ms && (has_news || waited_ms > SHARD_WAIT_MS)
     }
 
     /// Reports all touched sessions, and requests a lease, on behalf of `observer` if given.
@@ -144,9 +147,11 @@ impl Leases {
         }
         following.flush_touches(settings, cx);
         let observers = following.observers();
+        let own_age_ms = now.millis_since(self.all_reported_through());
+        let observers_age_ms = observers.map_or(0, |observers| observers.oldest_report_ms());
         let terms = Terms {
-            age_ms: now.millis_since(self.all_reported_through()).max(observers.map_or(0, |it| it.oldest_report_ms())),
-            is_mixed: observers.is_some_and(|it| it.are_mixed()),
+            age_ms: own_age_ms.max(observers_age_ms),
+            is_mixed: observers.is_some_and(|observers| observers.are_mixed()),
             identity,
             awaits_moves: !settings.observer && observers.is_none(),
             shares_touches: true,
@@ -180,10 +185,12 @@ impl Leases {
             return;
         };
         ensemble.voting.on_answer(following.source(), cx.now.mono.micros_since(at));
-        // Apache's answer has no terms, and counts as a quorum's: the next leader waits for as long as Apache may answer.
+        // Apache's answer has no terms, and counts as a quorum's: the next leader waits for as long as Apache may
+        // answer.
         let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
-        // An Apache observer master forwards the request at once, but touches only every half tick. An eighth is the margin.
+        // An Apache observer master forwards the request at once, but the touches only every half tick. With a margin
+        // of an eighth, the leader may lack those of the last 5/8 of a tick.
         let is_via_master = following.source() != ensemble.voting.leader();
         let lag_ms = if is_via_master && is_apache { ensemble.settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer
@@ -273,13 +280,13 @@ impl Leases {
     /// prolong dead clients' sessions. Also resends raised timeouts, which a new leader does not know.
     pub fn claim_sessions(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
-        let is_due = |session| {
-            core.sessions
-                .client_of(session)
-                .is_some_and(|it| has_raised_timeout(it) || self.touches.may_be_touched_since(session, since))
-        };
-        let due = core.sessions.table.iter().filter(|(session, _)| is_due(*session));
-        following.touch(due.filter_map(|(session, _)| Some((session, core.sessions.table.live_timeout_ms(session)?))));
+        for (session, _) in core.sessions.table.iter() {
+            let Some(connection) = core.sessions.client_of(session) else { continue };
+            let is_due = has_raised_timeout(connection) || self.touches.may_be_touched_since(session, since);
+            if is_due && let Some(timeout_ms) = core.sessions.table.live_timeout_ms(session) {
+                following.touch([(session, timeout_ms)]);
+            }
+        }
     }
 
     /// The last time at which a quorum is known to have followed the leader.

@@ -176,7 +176,7 @@ impl Clients {
             Role::Following(following) => (following.knows_epoch().then(|| following.source()), following.observers()),
             Role::Resting | Role::Looking => return,
         };
-        let links = learners.into_iter().flat_map(|it| it.servers().chain(it.lingering_links()));
+        let links = learners.into_iter().flat_map(|learners| learners.servers().chain(learners.lingering_links()));
         for server in links.map(|(_, server)| server).chain(leader) {
             let is_listed = view.members.contains_key(&server);
             self.leases.touches.note_contact(if is_listed { server } else { self.me }, now);

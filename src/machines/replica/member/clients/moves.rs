@@ -21,9 +21,10 @@ pub struct Moves {
     pub were_missed: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Doubt {
-    /// A move may have been missed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Doubt {
+    /// A move may have been missed. The connection ends after an election. It survives a planned epoch, still in
+    /// doubt, because that epoch's leader knows where each session is.
     Unknown,
     /// The connection must not go on in any epoch, not even in a planned one.
     Moved,
@@ -37,6 +38,7 @@ impl Moves {
                 self.doubts.insert(session, Doubt::Moved);
                 return Some(origin);
             }
+            // The member that had the session in the last epoch may have it no more.
             Some(Owner::Member(_)) => core.sessions.table.set_owner(session, None),
             _ => {}
         }
@@ -53,9 +55,10 @@ impl Moves {
 
     /// A connection of this member has got the session. `is_newest`: the session's last move is known to be its own.
     pub fn on_granted(&mut self, session: SessionId, is_newest: bool) {
-        match is_newest {
-            true => self.forget(session),
-            false => _ = self.doubts.insert(session, Doubt::Unknown),
+        if is_newest {
+            self.forget(session);
+        } else {
+            self.doubts.insert(session, Doubt::Unknown);
         }
     }
 
@@ -77,18 +80,23 @@ impl Moves {
         }
     }
 
-    /// A new epoch has begun. Disconnects the sessions with at least this doubt.
-    pub fn disconnect_with_doubt_at_least(&mut self, least: Doubt, cx: &mut Context<'_>) {
-        let core = &mut *cx.core;
-        let is_over =
-            |session: &SessionId, doubt: &mut Doubt| *doubt >= least || core.sessions.client_of(*session).is_none();
-        for (session, _) in self.doubts.extract_if(.., is_over).collect::<Vec<_>>() {
-            if let Some(origin) = core.sessions.client_of(session) {
-                core.sessions.table.set_owner(session, None);
-                core.answer_now(origin, AnswerKind::Hangup, cx.out);
+    /// A new epoch has begun. Disconnects the sessions whose [`Doubt`] does not let them go on in it.
+    pub(super) fn disconnect_doubted(&mut self, is_epoch_planned: bool, cx: &mut Context<'_>) {
+        for (session, doubt) in std::mem::take(&mut self.doubts) {
+            let Some(origin) = cx.core.sessions.client_of(session) else { continue };
+            if is_epoch_planned && doubt == Doubt::Unknown {
+                self.doubts.insert(session, doubt);
+            } else {
+                cx.core.sessions.table.set_owner(session, None);
+                cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
             }
         }
-        if std::mem::take(&mut self.were_missed) {
+    }
+
+    /// A new epoch has begun. If the last leader logged no moves, any client here may have moved unnoticed.
+    pub(super) fn doubt_all_if_moves_were_missed(&mut self, core: &Core) {
+        if self.were_missed {
+            self.were_missed = false;
             let here = core.sessions.table.iter().filter(|(session, _)| core.sessions.client_of(*session).is_some());
             self.doubts.extend(here.map(|(session, _)| (session, Doubt::Unknown)));
         }

@@ -8,7 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::MasterEffect;
 
-use super::requests::{Handshake, Request, Requester, State, is_barrier};
+use super::requests::{Handshake, Request, Requester, State, UPGRADE_ORIGIN, is_barrier};
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::timeout_of_creation;
@@ -32,15 +32,15 @@ impl Queued {
             Some(Queued::Mail(ToReplica::Connect(Connect { origin, session, timeout_ms, last_zxid_seen: Zxid::ZERO })))
         };
         match request {
-            // The only write that this member makes without a connection.
-            Request::Write(it, _) if it.origin == Origin::ELSEWHERE => {
-                Some(Queued::Upgrade(it.session, timeout_of_creation(&it)))
+            Request::Write(write, _) if write.origin == UPGRADE_ORIGIN => {
+                Some(Queued::Upgrade(write.session, timeout_of_creation(&write)))
             }
-            Request::Write(it, _) if it.op == OpCode::CreateSession => {
-                connect(it.origin, SessionId::NONE, timeout_of_creation(&it))
+            // A handshake without a session asks for a new one.
+            Request::Write(write, _) if write.op == OpCode::CreateSession => {
+                connect(write.origin, SessionId::NONE, timeout_of_creation(&write))
             }
-            Request::Write(it, _) | Request::Sync(it) if !is_barrier(it.origin) => {
-                Some(Queued::Mail(ToReplica::Submit(it)))
+            Request::Write(submit, _) | Request::Sync(submit) if !is_barrier(submit.origin) => {
+                Some(Queued::Mail(ToReplica::Submit(submit)))
             }
             Request::Handshake(Handshake { session, requester: Requester::Client(origin), timeout_ms, .. }) => {
                 connect(origin, session, timeout_ms)

@@ -28,16 +28,18 @@ const READ_ONLY_AFTER_MS_MIN: u64 = 2000;
 impl Member {
     /// Lets read-only clients in once the search for a leader has taken long enough.
     pub(in super::super) fn serve_read_only_when_due(&mut self, cx: &mut Context<'_>) {
-        if self.ensemble.settings.read_only_mode
-            && matches!(self.role, Role::Looking)
-            && self.clients.service() == Service::Nobody
-            && self.data.may_vote
-            && !self.data.is_prepared(cx.core)
-            && !cx.core.storage.failed
-            && self.ensemble.voting.looking_ms(cx.now.mono)
-                >= READ_ONLY_AFTER_MS_MIN.max(self.ensemble.settings.tick_ms)
-        {
-            tracing::warn!(code = "RK3104", zxid = %cx.core.zxids.released, "no leader is found: serving read-only clients");
+        let settings = &self.ensemble.settings;
+        let is_idle = matches!(self.role, Role::Looking) && self.clients.service() == Service::Nobody;
+        if !settings.read_only_mode || !is_idle {
+            return;
+        }
+        let may_show_data = self.data.may_vote && !self.data.is_prepared(cx.core) && !cx.core.storage.failed;
+        let wait_ms = READ_ONLY_AFTER_MS_MIN.max(settings.tick_ms);
+        if may_show_data && self.ensemble.voting.looking_ms(cx.now.mono) >= wait_ms {
+            tracing::warn!(
+                code = "RK3104", zxid = %cx.core.zxids.released,
+                "no leader is found: serving read-only clients"
+            );
             self.clients.serve(Service::ReadOnly, cx);
         }
     }
@@ -49,7 +51,6 @@ impl Clients {
         &mut self,
         connect: &Connect,
         role: &Role,
-
         settings: &EnsembleSettings,
         cx: &mut Context<'_>,
     ) {
@@ -64,7 +65,8 @@ impl Clients {
             }
             return disconnect(origin, role, cx);
         }
-        if !self.connect_locally(connect, role, settings, cx) {
+        let is_handled = self.connect_locally(connect, role, settings, cx);
+        if !is_handled {
             // Another member's session may just not have reached this one.
             let is_own = cx.core.sessions.ids.has_given(session);
             cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);

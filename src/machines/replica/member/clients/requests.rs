@@ -21,10 +21,13 @@ use crate::replica::core::{Core, sync_echo};
 /// Counts the requests of this member in their order.
 pub type RequestId = u64;
 
+/// The origin of the createSession that makes a local session global. No connection waits for its answer.
+pub(in super::super) const UPGRADE_ORIGIN: Origin = Origin::ELSEWHERE;
+
 #[derive(Debug)]
 pub enum Request {
     /// With the client's error if the leader refuses it: this member may know the reason better. The upgrade of a local
-    /// session is a createSession from [`Origin::ELSEWHERE`].
+    /// session is a createSession from [`UPGRADE_ORIGIN`].
     Write(Submit, Option<ErrorCode>),
     /// Also the end of a local session, whose answer must come in line.
     Sync(Submit),
@@ -34,14 +37,24 @@ pub enum Request {
     Closed(Origin),
 }
 
+impl Request {
+    fn is_of_observer(&self) -> bool {
+        matches!(
+            self,
+            Request::ObserverSync(_) | Request::Handshake(Handshake { requester: Requester::Observer(_), .. })
+        )
+    }
+}
+
 /// A client has come with its session.
 #[derive(Clone, Copy, Debug)]
 pub struct Handshake {
     pub session: SessionId,
     pub requester: Requester,
     pub timeout_ms: i32,
-    /// The moves of the session that have been logged since.
+    /// How many moves of the session have been logged since the handshake came.
     pub move_count: u32,
+    /// The last of those moves; zero if there is none.
     pub last_move: Zxid,
 }
 
@@ -94,6 +107,7 @@ pub struct Requests {
     syncs: VecDeque<RequestId>,
 }
 
+/// Whether a request is a shard's own, for linearizable reads (`barriers.rs`).
 pub fn is_barrier(origin: Origin) -> bool {
     origin == Origin::barrier(origin.shard)
 }
@@ -103,7 +117,8 @@ pub fn sync_answer(sync: &Submit) -> Answer {
     Answer { to: sync.origin, kind: AnswerKind::Reply { xid: sync.xid, error: None, body } }
 }
 
-/// Ids are consecutive, but for the entries that a sweep has left.
+/// The index of an entry. Ids are consecutive, so it is found by counting back from the last entry. Only where a sweep
+/// has left gaps does it take a search.
 #[inline]
 fn place_of(entries: &VecDeque<Entry>, id: RequestId) -> usize {
     let guess = entries.back().map_or(0, |last| (entries.len() - 1).saturating_sub((last.id - id) as usize));
@@ -152,7 +167,10 @@ impl Requests {
         let queue = self.writes.get_mut(&session)?;
         let place = place_of(&self.entries, queue[0]);
         let entry = &mut self.entries[place];
-        queue.pop_front_if(|_| matches!(&entry.request, Request::Write(write, _) if write.xid == xid))?;
+        if !matches!(&entry.request, Request::Write(write, _) if write.xid == xid) {
+            return None;
+        }
+        queue.pop_front();
         if queue.is_empty() {
             self.writes.remove(&session);
         }
@@ -169,8 +187,8 @@ impl Requests {
     /// The session's oldest handshake in this state.
     pub fn take_handshake(&mut self, session: SessionId, state: State) -> Option<Handshake> {
         let queue = self.handshakes.get_mut(&session)?;
-        let id =
-            queue.remove(queue.iter().position(|id| self.entries[place_of(&self.entries, *id)].state == state)?)?;
+        let position = queue.iter().position(|id| self.entries[place_of(&self.entries, *id)].state == state)?;
+        let id = queue.remove(position)?;
         if queue.is_empty() {
             self.handshakes.remove(&session);
         }
@@ -189,9 +207,13 @@ impl Requests {
 
     /// The leader has ordered this write, so it has read all requests before it.
     pub fn overtake_syncs(&mut self, write: RequestId, zxid: Zxid) {
-        for at in (0..self.syncs.partition_point(|sync| *sync < write)).rev() {
-            let Entry { state: state @ State::Sent, .. } = self.get_mut(self.syncs[at]) else { return };
-            *state = State::Overtaken(zxid);
+        let earlier_count = self.syncs.partition_point(|sync| *sync < write);
+        for at in (0..earlier_count).rev() {
+            let sync = self.get_mut(self.syncs[at]);
+            if sync.state != State::Sent {
+                return; // An earlier write has overtaken this sync, and all before it.
+            }
+            sync.state = State::Overtaken(zxid);
         }
     }
 
@@ -209,21 +231,7 @@ impl Requests {
         }
         self.swept_len = self.swept_len.min(self.entries.len());
         if self.entries.len() > SWEEP_AT_MIN.max(2 * self.swept_len) {
-            // A `Closed` entry matters only while its connection has an unfinished request (rule O7).
-            let mut waiting = BTreeSet::new();
-            self.entries.retain(|entry| {
-                match entry.request {
-                    Request::Closed(origin) => return waiting.contains(&origin),
-                    _ if entry.is_over(core) => return false,
-                    Request::Write(Submit { origin, .. }, _)
-                    | Request::Handshake(Handshake { requester: Requester::Client(origin), .. }) => {
-                        _ = waiting.insert(origin)
-                    }
-                    _ => {}
-                }
-                true
-            });
-            self.swept_len = self.entries.len();
+            self.sweep(core);
         }
         debug_assert_eq!(
             self.entries
@@ -234,6 +242,24 @@ impl Requests {
             "the indexes have exactly what the leader has yet to answer"
         );
     }
+
+    /// Drops the finished entries from the whole table.
+    #[cold]
+    fn sweep(&mut self, core: &Core) {
+        // A `Closed` entry matters only behind an unfinished write or handshake of its connection (rule O7).
+        let mut unfinished = BTreeSet::new();
+        self.entries.retain(|entry| match entry.request {
+            Request::Closed(origin) => unfinished.contains(&origin),
+            _ if entry.is_over(core) => false,
+            Request::Write(Submit { origin, .. }, _)
+            | Request::Handshake(Handshake { requester: Requester::Client(origin), .. }) => {
+                unfinished.insert(origin);
+                true
+            }
+            _ => true,
+        });
+        self.swept_len = self.entries.len();
+    }
 }
 
 // Between epochs.
@@ -241,18 +267,19 @@ impl Requests {
     /// The role has ended. A leader's requests now count as if it had forwarded them, and observers will ask again.
     pub fn on_role_ended(&mut self, core: &mut Core) {
         for Entry { state, request, .. } in std::mem::take(self).entries {
+            if request.is_of_observer() {
+                continue;
+            }
             let next = match (&request, state) {
-                (
-                    Request::ObserverSync(_) | Request::Handshake(Handshake { requester: Requester::Observer(_), .. }),
-                    _,
-                ) => continue,
                 (_, State::Ordered(_, place)) if core.waiting.has_left(place) => continue,
                 (Request::Sync(_), State::Ordered(_, place)) if mark("a deposed leader asks its syncs again") => {
                     core.waiting.drop_answer(place);
                     State::Sent
                 }
                 (_, State::Ordered(zxid, _)) => {
-                    self.overtake_syncs(RequestId::MAX, zxid);
+                    // The table is being refilled in its order, so all syncs in it came before this write.
+                    let write_id = self.last_id + 1;
+                    self.overtake_syncs(write_id, zxid);
                     State::Proposed(zxid)
                 }
                 _ => state,
@@ -264,18 +291,28 @@ impl Requests {
     /// The proposals behind `to` are truncated, and these answers with them. Returns the connections that have lost an
     /// answer which no request here will bring again (rule O6).
     pub fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
-        let mut again = BTreeSet::new();
+        let mut to_resubmit = BTreeSet::new();
         for Entry { state, request, .. } in std::mem::take(self).entries {
             let is_truncated = matches!(state, State::Proposed(zxid) | State::Overtaken(zxid) if zxid > to);
-            if let (Request::Write(write, _), State::Proposed(zxid), true) = (&request, state, is_truncated) {
-                again.insert((zxid, write.origin));
+            if is_truncated && let (Request::Write(write, _), State::Proposed(zxid)) = (&request, state) {
+                to_resubmit.insert((zxid, write.origin));
             }
             self.push(request, if is_truncated { State::Sent } else { state });
         }
-        let is_lost = |(zxid, Answer { to, kind }): &(Zxid, Answer)| {
-            !(matches!(kind, AnswerKind::Reply { .. }) && (is_barrier(*to) || again.remove(&(*zxid, *to))))
-        };
-        answers.into_iter().filter(is_lost).map(|(_, answer)| answer.to).collect()
+        let mut lost = BTreeSet::new();
+        for (zxid, answer) in answers {
+            let comes_again = match answer.kind {
+                // Barriers are repeated in each epoch.
+                AnswerKind::Reply { .. } if is_barrier(answer.to) => true,
+                // A resubmitted write makes up for one reply.
+                AnswerKind::Reply { .. } => to_resubmit.remove(&(zxid, answer.to)),
+                _ => false,
+            };
+            if !comes_again {
+                lost.insert(answer.to);
+            }
+        }
+        lost
     }
 
     /// Takes the answers to the syncs that writes up to `through` have overtaken, each with that write's zxid.
@@ -329,16 +366,17 @@ impl Requests {
 
     /// Whether the shards may yet get such a write.
     pub fn has_write(&self, core: &Core, is_such: impl Fn(&Submit, State) -> bool) -> bool {
-        self.entries
-            .iter()
-            .any(|it| matches!(&it.request, Request::Write(write, _) if is_such(write, it.state) && !it.is_over(core)))
+        self.entries.iter().any(|entry| match &entry.request {
+            Request::Write(write, _) => is_such(write, entry.state) && !entry.is_over(core),
+            _ => false,
+        })
     }
 
     /// Whether the session has a newer connection than `by`. Then requests of `by` come too late (rule O3).
     #[inline]
     pub fn is_superseded(&self, session: SessionId, by: Requester) -> bool {
         let latest = self.handshakes.get(&session).and_then(VecDeque::back);
-        latest.is_some_and(|id| matches!(&self.get(*id).request, Request::Handshake(it) if it.requester != by))
+        latest.is_some_and(|id| matches!(&self.get(*id).request, Request::Handshake(new) if new.requester != by))
     }
 
     /// How many forwarded requests are unanswered, for the operator.

@@ -78,7 +78,8 @@ impl Member {
             handler.request_lease_when_due(cx);
         }
         self.clients.tell_opening_timeout(&connect, cx);
-        if self.clients.connect_locally(&connect, &self.role, &self.ensemble.settings, cx) {
+        let is_local = self.clients.connect_locally(&connect, &self.role, &self.ensemble.settings, cx);
+        if is_local {
             return;
         }
         if let Some(mut handler) = self.lead_handler() {
@@ -104,13 +105,15 @@ impl Member {
         }
     }
 
-    /// The operator ends a session. A learner asks the leader as Apache's do for an expiry, and keeps no record of that.
+    /// The operator ends a session. A learner asks the leader as Apache's do for an expiry, and keeps no record of
+    /// that.
     pub(in super::super) fn end_session(&mut self, session: SessionId, by: &AuthIds, cx: &mut Context<'_>) -> Ending {
         self.resume_reconfig_of(session, cx);
         if !self.role.is_in_epoch() || self.epoch_change.is_planned() || self.clients.local().is_upgrading(session) {
             return Ending::NotNow;
         }
-        if self.clients.end_local(session, &self.role, cx) {
+        let was_local = self.clients.end_local(session, &self.role, cx);
+        if was_local {
             return Ending::Local;
         }
         let ending = cx.core.ending_of(session);

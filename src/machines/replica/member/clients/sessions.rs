@@ -22,7 +22,7 @@ use ringkeeper_wire::codec::{Reader, Writer, request};
 use ringkeeper_wire::marks::mark;
 
 use super::Clients;
-use super::requests::{Request, Requester, State};
+use super::requests::{Request, Requester, State, UPGRADE_ORIGIN};
 use crate::replica::EnsembleSettings;
 use crate::replica::core::truncation::TruncatedSession;
 use crate::replica::core::{Admitted, Core};
@@ -61,7 +61,8 @@ impl Clients {
     ) -> bool {
         let core = &mut cx.core;
         let Connect { origin, session, timeout_ms, .. } = *connect;
-        if session == SessionId::NONE && settings.local_sessions {
+        let wants_new_session = session == SessionId::NONE;
+        if wants_new_session && settings.local_sessions {
             let session = core.sessions.new_id();
             self.local.open(session, timeout_ms, origin, core.sessions.clock.now());
             core.answer_now(origin, AnswerKind::Granted { session, timeout_ms }, cx.out);
@@ -137,7 +138,7 @@ impl Clients {
 
     /// Proposes or forwards the createSession of an upgrading session.
     pub fn submit_upgrade(&mut self, session: SessionId, timeout_ms: i32, role: &mut Role, cx: &mut Context<'_>) {
-        let upgrade = creation(session, timeout_ms, Origin::ELSEWHERE);
+        let upgrade = creation(session, timeout_ms, UPGRADE_ORIGIN);
         if let Role::Following(following) = role {
             return self.requests.send(upgrade, &mut following.learner, cx);
         }
@@ -254,17 +255,20 @@ pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
     }
 }
 
-/// create, create2, or a multi with one of them, that makes an ephemeral. Apache looks at no other operation
-/// (parity SE-43, SE-45).
+/// Whether the request makes an ephemeral with create or create2, alone or in a multi. Apache looks at no other
+/// operation (parity SE-43, SE-45). In a multi, ClickHouse Keeper's `CreateIfNotExists` counts too.
 fn asks_for_ephemeral(submit: &Submit) -> bool {
     match request::Request::decode(submit.op, Reader::new(&submit.body)) {
         Ok(request::Request::Create(create)) => makes_ephemeral(&create),
         Ok(request::Request::Multi(ops)) => {
             ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
         }
+        // A multi with operations of ClickHouse Keeper has a decoder of its own.
         Err(_) if submit.op == OpCode::Multi => {
-            Write::decode_multi(Reader::new(&submit.body)).unwrap_or_default().iter().any(|op| {
-                matches!(op, Write::CreateIfNotExists(it) | Write::Plain(MultiOp::Create(it)) if makes_ephemeral(it))
+            let ops = Write::decode_multi(Reader::new(&submit.body)).unwrap_or_default();
+            ops.iter().any(|op| match op {
+                Write::CreateIfNotExists(create) | Write::Plain(MultiOp::Create(create)) => makes_ephemeral(create),
+                _ => false,
             })
         }
         _ => false,

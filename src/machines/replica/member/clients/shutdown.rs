@@ -50,8 +50,8 @@ impl Shutdown {
 
     /// A member that still leads keeps its clients: the others will disconnect theirs when it stops.
     fn draining(role: &Role, settings: &EnsembleSettings, cx: &Context<'_>) -> Shutdown {
-        let sessions = cx.core.sessions.table.iter().filter(|_| !role.leads());
-        let clients: Vec<Origin> = sessions.filter_map(|(session, _)| cx.core.sessions.client_of(session)).collect();
+        let connections = cx.core.sessions.table.iter().filter_map(|(session, _)| cx.core.sessions.client_of(session));
+        let clients: Vec<Origin> = if role.leads() { Vec::new() } else { connections.collect() };
         let per_second = settings.drain_per_second.max(clients.len() as u64 * 1000 / DRAIN_MS_MAX);
         let per_tick = (per_second * Replica::TICK_MS).div_ceil(1000).max(1) as usize;
         if clients.len() > per_tick {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The leader decides, and tells its learners with each lease. It waits for every voter first, so it learns of any
-//! identity that was agreed before.
+//! identity that was agreed before. A voter that runs Apache cannot carry an identity.
 
 use bytes::Bytes;
 use ringkeeper_wire::base::ServerId;
@@ -23,9 +23,11 @@ pub struct Credentials {
     identity: Option<Identity>,
     /// For the case that this server founds the ensemble. `None`: its driver keeps no identity.
     fresh_id: Option<EnsembleId>,
+    /// The members' key, with which cards are signed. A leader sends it with NEWLEADER.
     key: Option<Key>,
     /// Random bytes, for the case that this server has to make the key.
     fresh_key: Option<Key>,
+    /// This server's card names it too, if the list of servers has a host name for this server.
     pub own_address: Option<std::net::IpAddr>,
 }
 
@@ -52,15 +54,24 @@ impl Credentials {
 
     /// The identity that a leader goes on to; `None` while it cannot say, and once one is agreed.
     pub fn next_identity(&self, leader: &Leader, me: ServerId, views: impl FnOnce() -> Views) -> Option<Identity> {
-        let fresh = self.fresh_id.filter(|_| leader.is_established() && !self.is_agreed())?;
-        let carried = |id: ServerId| match id == me {
-            true => Some(LearnerIdentity::Reported(self.identity)),
-            false => leader.learners().reported_identity(id),
+        let fresh = self.fresh_id?;
+        if !leader.is_established() || self.is_agreed() {
+            return None;
+        }
+        let report_of = |voter: ServerId| {
+            if voter == me {
+                Some(LearnerIdentity::Reported(self.identity))
+            } else {
+                leader.learners().reported_identity(voter)
+            }
         };
         let views = views();
-        let all = views.iter().flat_map(|view| view.voters()).map(carried).collect::<Option<Vec<_>>>()?;
-        let has_quorum = views.has_quorum_of(|id| matches!(carried(id), Some(LearnerIdentity::Reported(_))));
-        next(self.identity, &all, has_quorum, fresh)
+        let mut reports = Vec::new();
+        for voter in views.iter().flat_map(|view| view.voters()) {
+            reports.push(report_of(voter)?); // Every voter is waited for.
+        }
+        let has_quorum = views.has_quorum_of(|voter| matches!(report_of(voter), Some(LearnerIdentity::Reported(_))));
+        next(self.identity, &reports, has_quorum, fresh)
     }
 
     pub fn key(&self) -> Option<&Key> {
@@ -72,8 +83,8 @@ impl Credentials {
         self.fresh_key = Some(fresh);
     }
 
-    /// This server is about to lead. A list that the operator has written anew may be that of a copy, and gets a key of
-    /// its own.
+    /// This server is about to lead. `is_new_list`: the operator has written the list of servers anew. The data may
+    /// then be a copy from another ensemble, whose key must not be shared.
     pub fn make_key(&mut self, is_new_list: bool) {
         if is_new_list || self.key.is_none() {
             self.key = self.fresh_key;
@@ -102,16 +113,25 @@ impl Credentials {
 
 /// The leader's next identity, given what `all` voters carry. `has_quorum`: those that can carry one are a quorum.
 fn next(own: Option<Identity>, all: &[LearnerIdentity], has_quorum: bool, fresh: EnsembleId) -> Option<Identity> {
+    // One item for each voter that can carry an identity: `None` if it has none yet.
     let carried = || {
-        all.iter().filter_map(|it| if let LearnerIdentity::Reported(identity) = it { Some(*identity) } else { None })
+        all.iter().filter_map(|report| match report {
+            LearnerIdentity::Reported(identity) => Some(*identity),
+            _ => None,
+        })
     };
-    let commonest = |identity: &Identity| (identity.is_agreed, carried().filter(|it| *it == Some(*identity)).count());
-    let best = carried().flatten().max_by_key(commonest);
+    let carrier_count = |identity: Identity| carried().flatten().filter(|other| *other == identity).count();
+    // An agreed identity beats a proposed one. Among equals, the commonest wins.
+    let best = carried().flatten().max_by_key(|identity| (identity.is_agreed, carrier_count(*identity)));
     if best.is_some_and(|best| best.is_agreed) {
         return best;
     }
-    let id = own.or(best).map_or(fresh, |it| it.id);
-    has_quorum.then(|| Identity { id, is_agreed: carried().all(|it| it.is_some_and(|it| it.id == id)) })
+    if !has_quorum {
+        return None;
+    }
+    let id = own.or(best).map_or(fresh, |proposed| proposed.id);
+    let is_agreed = carried().all(|identity| identity.is_some_and(|identity| identity.id == id));
+    Some(Identity { id, is_agreed })
 }
 
 #[cfg(test)]

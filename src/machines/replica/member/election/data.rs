@@ -32,12 +32,12 @@ impl DataState {
     ) -> DataState {
         let is_damaged = core.storage.is_damaged();
         let is_empty = core.zxids.proposed == Zxid::ZERO && snapshot_count == 0;
-        let may_vote = !is_damaged && (!is_empty || settings.empty_disk != EmptyDisk::IsNotNew);
-        // With an epoch beside it, the lineage is known to be empty.
-        let is_newcomer = is_empty
-            && checked.current == 0
-            && settings.empty_disk == EmptyDisk::MayBeNew
-            && (settings.view.is_voter(settings.me) || settings.reconfig.is_some());
+        let is_lost = is_empty && settings.empty_disk == EmptyDisk::IsNotNew;
+        let may_vote = !is_damaged && !is_lost;
+        // An empty disk with a current epoch is not new: its ensemble has just written nothing.
+        let was_never_used = is_empty && checked.current == 0;
+        let may_be_voter = settings.view.is_voter(settings.me) || settings.reconfig.is_some();
+        let is_newcomer = was_never_used && may_be_voter && settings.empty_disk == EmptyDisk::MayBeNew;
         let mut epochs = EpochFiles::new(checked);
         epochs.is_doubtful = is_damaged;
         DataState { epochs, may_vote, is_newcomer, prepared }

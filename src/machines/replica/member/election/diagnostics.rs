@@ -95,7 +95,16 @@ impl Diagnostics {
     }
 
     pub fn tick(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
-        if self.turned_away > 0 && now.millis_since(*self.counted_since.get_or_insert(now)) >= WARN_EVERY_MS {
+        self.warn_of_refused_clients(now);
+        self.warn_of_no_quorum(role, ensemble, stalls, now);
+    }
+
+    fn warn_of_refused_clients(&mut self, now: Instant) {
+        if self.turned_away == 0 {
+            return;
+        }
+        let counted_since = *self.counted_since.get_or_insert(now);
+        if now.millis_since(counted_since) >= WARN_EVERY_MS {
             let clients = std::mem::take(&mut self.turned_away);
             self.counted_since = None;
             tracing::warn!(
@@ -104,6 +113,9 @@ impl Diagnostics {
                 "clients were refused in the last 5 s: this server is not serving"
             );
         }
+    }
+
+    fn warn_of_no_quorum(&mut self, role: &Role, ensemble: &Ensemble, stalls: &DiskStalls, now: Instant) {
         if role.is_in_epoch() {
             self.no_quorum_since = None;
             self.last_dial = None;
@@ -125,8 +137,10 @@ impl Diagnostics {
         }
         let Ensemble { settings, voting, .. } = ensemble;
         let view = &settings.view;
-        let before = Some(&self.last_end).filter(|it| !it.is_empty());
-        let before = before.map(|why| format!("; the last role has ended because {why}")).unwrap_or_default();
+        let before = match self.last_end.as_str() {
+            "" => String::new(),
+            why => format!("; the last role has ended because {why}"),
+        };
         match role {
             Role::Looking if voting.looking_ms(now) >= ANSWER_MS => Some(describe_voters(voting, view, now)),
             Role::Resting if stalls.is_stalled() => Some("this server waits for its own disk".to_owned()),

@@ -3,6 +3,9 @@
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
 
+use super::data::DataState;
+use super::stalls::pause_after_slow_term_ms;
+use crate::replica::EnsembleSettings;
 use crate::replica::core::{Core, SpacePolicy};
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
@@ -21,9 +24,9 @@ impl Member {
         // Followers commit without their leader's disk. But they cannot begin an epoch without it, nor catch up from
         // it, and a new list of servers may need it.
         let Role::Leading(leader) = &self.role else { return };
-        if !leader.is_established()
-            && let Some(pause_ms) = self.stalls.give_up_term(leader, &self.ensemble.settings)
-        {
+        if !leader.is_established() && self.stalls.is_too_slow_to_lead(leader, &self.ensemble.settings) {
+            self.stalls.on_term_given_up();
+            let pause_ms = pause_after_slow_term_ms(&self.ensemble.settings);
             self.ensemble.voting.pause_until(cx.now.mono.plus_ms(pause_ms));
             return self.leave_role(Departure::holding_clients("this server's disk does not take the new epoch"), cx);
         }
@@ -33,6 +36,7 @@ impl Member {
                 cx,
             );
         }
+        // A learner whose stretch is not read in time gets a snapshot, which comes from memory.
         let cannot_wait_for_reads = !leader.is_established() || self.stalls.is_stalled();
         if cannot_wait_for_reads && let Some(mut handler) = self.sync_handler() {
             for link in handler.learner_sync.stop_slow_reads() {
@@ -44,7 +48,7 @@ impl Member {
     pub(in super::super) fn on_space_news(&mut self, news: RoomNews, cx: &mut Context<'_>) {
         cx.core.disk().on_room(news, cx.now);
         cx.core.disk().on_room_for_lineage(news, cx.now, cx.out);
-        if cx.core.storage.has_lost_its_snapshot() {
+        if cx.core.storage.has_publishing_failed() {
             // The old lineage still counts. The new one is fetched again when there is room for it.
             self.leave_role(Departure::dropping_clients(DISK_FULL), cx);
             cx.core.disk().give_up_publishing(cx.out);
@@ -58,36 +62,60 @@ impl Member {
         if self.data.epochs.are_written() && !core.storage.awaits_files() {
             core.storage.snapshots.space.lack.file = false; // No epoch file or list of servers waits for room.
         }
-        // A member that may not vote with its files deletes none.
-        let has_lineage = self.data.has_lineage();
-        let committed = purgeable_through(self.role.is_in_epoch(), core);
-        let is_log_ahead = self.data.is_log_ahead_of_epoch(&self.ensemble.settings, core);
-        let is_sync_unfinished = has_lineage && is_log_ahead;
-        // Proposals do not wait for the epoch file, and would take the room of this member's next snapshot.
-        let is_getting_first_lineage = !has_lineage && !self.data.epochs.are_written() && is_log_ahead;
-        let may_purge = !self.learner_sync.reads_journal()
-            || core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal");
-        let policy = SpacePolicy {
-            committed: (has_lineage && may_purge).then_some(committed),
-            may_snapshot: has_lineage && self.ensemble.settings.logs() && !is_sync_unfinished,
-            is_unadopted: is_sync_unfinished || is_getting_first_lineage && mark("a newcomer keeps the reserve"),
-        };
+        let settings = &self.ensemble.settings;
+        let is_sync_unfinished = self.data.has_lineage() && self.data.is_log_ahead_of_epoch(settings, core);
+        let policy = space_policy(&self.data, &self.role, self.learner_sync.reads_journal(), settings, core);
         core.disk().manage_space(policy, cx.now, cx.out);
         if let Some(mut handler) = self.sync_handler() {
             for link in handler.learner_sync.purged_stretches(cx.core) {
                 handler.give_up_stretch(link, JOURNAL_PURGED, cx);
             }
         }
-        if cx.core.storage.snapshots.space.is_full() {
-            self.leave_role(Departure::dropping_clients(DISK_FULL), cx);
-            if matches!(self.role, Role::Resting)
-                && cx.core.disk().fall_back_to_disk(is_sync_unfinished, cx.out)
-                && is_sync_unfinished
-            {
+        if !cx.core.storage.snapshots.space.is_full() {
+            return;
+        }
+        self.leave_role(Departure::dropping_clients(DISK_FULL), cx);
+        if matches!(self.role, Role::Resting) {
+            // Records that wait for the full disk may keep it from making room.
+            let has_dropped_records = cx.core.disk().fall_back_to_disk(is_sync_unfinished, cx.out);
+            if has_dropped_records && is_sync_unfinished {
                 // The same transactions would not fit the next time either. The leader's snapshot may.
                 self.ensemble.dialler.ask_for_snapshot();
             }
         }
+    }
+}
+
+/// What the core may do to make room. `is_journal_read`: a learner is being sent a stretch.
+fn space_policy(
+    data: &DataState,
+    role: &Role,
+    is_journal_read: bool,
+    settings: &EnsembleSettings,
+    core: &Core,
+) -> SpacePolicy {
+    let committed = purgeable_through(role.is_in_epoch(), core);
+    let may_purge = if is_journal_read {
+        core.storage.snapshots.space.is_short() && mark("no learner keeps a full disk's journal")
+    } else {
+        true
+    };
+    // The policy calls such a log *unadopted*, and keeps room for the snapshot that would truncate it.
+    let is_log_ahead = data.is_log_ahead_of_epoch(settings, core);
+    if data.has_lineage() {
+        return SpacePolicy {
+            committed: may_purge.then_some(committed),
+            may_snapshot: settings.logs() && !is_log_ahead,
+            is_unadopted: is_log_ahead,
+        };
+    }
+    // A member that may not vote with its files deletes none. While its epoch file is written, proposals keep coming,
+    // and must not take the room of its next snapshot.
+    let awaits_epoch_file = !data.epochs.are_written();
+    SpacePolicy {
+        committed: None,
+        may_snapshot: false,
+        is_unadopted: is_log_ahead && awaits_epoch_file && mark("a newcomer keeps the reserve"),
     }
 }
 

@@ -52,7 +52,10 @@ impl EpochFiles {
         self.are_boot_writes_done |= self.writes == 0;
         match file {
             EpochFile::Accepted => self.accepted = epoch,
-            EpochFile::Current => (self.current, self.is_doubtful) = (epoch, false),
+            EpochFile::Current => {
+                self.current = epoch;
+                self.is_doubtful = false;
+            }
         }
     }
 

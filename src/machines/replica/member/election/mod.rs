@@ -45,7 +45,8 @@ impl Member {
         self.learner_sync.move_uncommitted_to_log();
 
         let planned = self.epoch_change.next_leader(self.ensemble.voting.leader());
-        let appointed = self.ensemble.voting.take_appointment().filter(|_| self.data.may_vote);
+        let appointed = self.ensemble.voting.take_appointment();
+        let appointed = if self.data.may_vote { appointed } else { None };
         if let Some(leader) = planned.or(appointed) {
             self.ensemble.voting.skip_election(leader);
             return self.take_role(leader, LeaderChoice::Appointed, cx);
@@ -55,8 +56,8 @@ impl Member {
             hold.on_plan_failed();
         }
         core.telemetry.metrics.count(Counter::LookingCount);
-        let durable = core.storage.durable().filter(|_| self.data.may_vote);
-        let on_disk = durable.as_ref().map(|it| tracing::field::display(it.through()));
+        let durable = if self.data.may_vote { core.storage.durable() } else { None };
+        let on_disk = durable.as_ref().map(|durable| tracing::field::display(durable.through()));
         tracing::info!(on_disk, epoch = self.data.epochs.current().0, "looking for a leader");
         self.begin_next_round(cx);
     }
@@ -73,7 +74,7 @@ impl Member {
     }
 
     fn begin_next_round(&mut self, cx: &mut Context<'_>) {
-        let durable = cx.core.storage.durable().filter(|_| self.data.may_vote);
+        let durable = if self.data.may_vote { cx.core.storage.durable() } else { None };
         let origin = self.data.origin(cx.core);
         self.ensemble.voting.look(durable.as_ref(), self.data.epochs.current(), origin, &self.ensemble.settings, cx);
     }
@@ -120,7 +121,8 @@ impl Member {
         self.ensemble.admit_guests(guests, cx);
 
         // The election counts or answers it.
-        if !is_looking || !self.ensemble.voting.is_for_an_opponent(&notification) {
+        let is_ignored = is_looking && self.ensemble.voting.is_for_an_opponent(&notification);
+        if !is_ignored {
             cx.steps.election(|out| {
                 self.ensemble.voting.election_mut().on_notification(from, notification, cx.now.mono, out)
             });

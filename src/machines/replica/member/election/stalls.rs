@@ -17,6 +17,8 @@ pub const STALL_MS: u64 = 1_000;
 /// it.
 const STAND_BACK_MS: u64 = 500;
 
+const DOUBLINGS_MAX: u32 = 16;
+
 const WARN_EVERY_MS: u64 = 5_000;
 
 #[derive(Default)]
@@ -26,7 +28,7 @@ pub struct DiskStalls {
     /// The same for epoch files and lists of servers.
     files_ms: u64,
     /// Terms given up for the disk since the last epoch. Each doubles the timeout: all disks may be that slow.
-    terms: u32,
+    terms_given_up: u32,
     last_tick: Instant,
 }
 
@@ -48,7 +50,7 @@ impl DiskStalls {
     }
 
     pub fn on_epoch_begun(&mut self) {
-        self.terms = 0;
+        self.terms_given_up = 0;
     }
 
     /// Returns the milliseconds since the last tick that count as waiting. `state`: the role's name, for the log.
@@ -60,14 +62,12 @@ impl DiskStalls {
         self.last_tick = now;
         let before_ms = self.longest_ms();
         let writes_files = !epochs.are_written() || core.storage.awaits_files();
-        self.journal_ms = if core.storage.journal.is_writing() && core.storage.lineage.is_same() {
-            self.journal_ms + elapsed_ms
-        } else {
-            0
-        };
+        let writes_journal = core.storage.journal.is_writing() && core.storage.lineage.is_same();
+        self.journal_ms = if writes_journal { self.journal_ms + elapsed_ms } else { 0 };
         self.files_ms = if writes_files { self.files_ms + elapsed_ms } else { 0 };
         let waited_ms = self.longest_ms();
-        if waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS && !core.storage.snapshots.space.is_blocked() {
+        let is_warning_due = waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS;
+        if is_warning_due && !core.storage.snapshots.space.is_blocked() {
             let disk = if self.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             tracing::warn!(
                 code = "RK3111",
@@ -80,22 +80,44 @@ impl DiskStalls {
         elapsed_ms
     }
 
-    /// For a leader that is not established yet: whether it gives up because its epoch file is not written in time and
-    /// a quorum has faster disks. If so, returns the milliseconds for which it stays out of the next election.
-    pub fn give_up_term(&mut self, leader: &Leader, settings: &EnsembleSettings) -> Option<u64> {
-        // It has to know before `initLimit` ends the term, or the others would elect it again and again.
-        let has_waited = |ms: u64| self.files_ms > ms << self.terms.min(16);
-        let is_late = has_waited(STALL_MS)
-            || has_waited(settings.init_ms() * 2 / 3) && mark("a slow leader gives up before initLimit");
-        if !is_late || !leader.has_faster_quorum(self.files_ms) && mark("no quorum has faster disks") {
-            return None;
+    /// Whether a leader that is not established yet should leave the term to a server with a faster disk.
+    pub(super) fn is_too_slow_to_lead(&self, leader: &Leader, settings: &EnsembleSettings) -> bool {
+        if !self.is_epoch_file_late(settings) {
+            return false;
         }
-        self.terms += 1;
-        let dialled_ms = u64::from(TRIES_MAX) * settings.timeouts.leader_connect_delay_ms;
-        let pause_ms = dialled_ms.min(settings.dial_ms()) + STAND_BACK_MS;
-        // Each other voter of a minority may be elected next, and fail in the same way.
-        let others = (settings.view.voters().count() as u64).saturating_sub(3) / 2;
-        let waits_longer = others > 0 && mark("a slow server waits for a whole minority");
-        Some(pause_ms + if waits_longer { others * (STALL_MS + pause_ms) } else { 0 })
+        let are_others_slow_too = !leader.has_faster_quorum(self.files_ms) && mark("no quorum has faster disks");
+        !are_others_slow_too
     }
+
+    fn is_epoch_file_late(&self, settings: &EnsembleSettings) -> bool {
+        let backoff = 2_u64.pow(self.terms_given_up.min(DOUBLINGS_MAX));
+        if self.files_ms > STALL_MS * backoff {
+            return true;
+        }
+        // A short `initLimit` would end the term first, and the others would elect this server again. So the first
+        // slow term is given up before that limit. With the backoff, later ones may reach it.
+        let most_of_init_limit_ms = settings.init_ms() * 2 / 3;
+        self.files_ms > most_of_init_limit_ms.saturating_mul(backoff) && mark("a slow leader gives up before initLimit")
+    }
+
+    pub(super) fn on_term_given_up(&mut self) {
+        self.terms_given_up += 1;
+    }
+}
+
+/// How long a server that was too slow to lead stays out of elections, so that a faster one wins.
+pub(super) fn pause_after_slow_term_ms(settings: &EnsembleSettings) -> u64 {
+    // Its followers vote again only when they have run out of attempts, or of time, to dial it.
+    let all_attempts_ms = u64::from(TRIES_MAX) * settings.timeouts.leader_connect_delay_ms;
+    let pause_ms = all_attempts_ms.min(settings.dial_ms()) + STAND_BACK_MS;
+
+    // A whole minority may be slow. Each of its other voters may be elected next, stall, and be dialled in vain.
+    let voter_count = settings.view.voters().count() as u64;
+    let largest_minority = voter_count.saturating_sub(1) / 2;
+    let other_slow_voters = largest_minority.saturating_sub(1);
+    if other_slow_voters > 0 && mark("a slow server waits for a whole minority") {
+        let failed_term_ms = STALL_MS + pause_ms;
+        return pause_ms + other_slow_voters * failed_term_ms;
+    }
+    pause_ms
 }

@@ -42,6 +42,7 @@ pub enum DataOrigin {
 pub struct Voting {
     pub credentials: Credentials,
     election: Election,
+    /// The connections between the election ports.
     mesh: Mesh,
     /// Numbers for all links that this server dials. The mesh takes most of them.
     link_ids: LinkIds,
@@ -56,7 +57,7 @@ pub struct Voting {
     failed_terms: u32,
     /// This server does not look for a leader before this.
     paused_until: Instant,
-    /// When the attempts so far would be over, at one in [`ATTEMPT_MS`].
+    /// A leaky bucket: each lost role moves this time [`ATTEMPT_MS`] further into the future.
     attempts_end: Instant,
     /// For each disputed leader: the transaction. Forgotten when an epoch begins for this member.
     disputes: BTreeMap<ServerId, Zxid>,
@@ -117,7 +118,8 @@ impl Voting {
         let now = cx.now.mono;
         self.since = now;
         self.mesh.set_looking(true);
-        // A new server says that it has nothing in epoch 0, and empty voters would found an ensemble on that word.
+        // "No data in epoch 0" is what a new server says, and lets empty voters found an ensemble. A server that is
+        // known to have lost its data must not say so.
         let is_not_new = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
         let current = if is_not_new { current.max(Epoch(1)) } else { current };
         let is_newcomer = origin == DataOrigin::EmptyDisk;
@@ -135,7 +137,8 @@ impl Voting {
             );
             cx.steps.election(|out| self.election.look_as_newcomer(now, out));
         } else {
-            cx.steps.election(|out| self.election.look(last.filter(|_| !is_newcomer), current.0, now, out));
+            let votes_with = if is_newcomer { None } else { last };
+            cx.steps.election(|out| self.election.look(votes_with, current.0, now, out));
         }
         self.check_former_leader(cx);
     }
@@ -170,7 +173,7 @@ impl Voting {
     /// This server begins to lead. Returns how long it waits for a quorum, in milliseconds.
     pub fn begin_term(&mut self) -> u64 {
         let gather_ms = timers::gather_ms(self.failed_terms, self.mesh.distance_ms());
-        self.failed_terms += 1;
+        self.failed_terms += 1; // It counts as failed until its epoch begins.
         gather_ms
     }
 
@@ -238,14 +241,13 @@ impl Voting {
     pub fn set_views(&mut self, views: &Views, guests: &[ringkeeper_zab::Member], settings: &EnsembleSettings) {
         self.election.set_views(views);
         self.election.set_own_line(settings.own());
-        let mut reached = View::clone(self.election.candidates());
+        // Guests (`reconfig/mod.rs`) have no vote yet, so the mesh knows them as observers.
+        let mut reachable = View::clone(self.election.candidates());
         for guest in guests {
-            reached
-                .members
-                .entry(guest.id)
-                .or_insert_with(|| ringkeeper_zab::Member { observer: true, ..guest.clone() });
+            let as_observer = || ringkeeper_zab::Member { observer: true, ..guest.clone() };
+            reachable.members.entry(guest.id).or_insert_with(as_observer);
         }
-        self.mesh.set_view(&reached, settings.own());
+        self.mesh.set_view(&reachable, settings.own());
     }
 }
 
@@ -319,7 +321,10 @@ impl Voting {
 
     /// Tells these servers who leads.
     pub fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        to.into_iter().for_each(|id| self.notify(id, &self.election.word(&[]), settings, cx));
+        for server in to {
+            let own_vote = self.election.word(&[]);
+            self.notify(server, &own_vote, settings, cx);
+        }
     }
 
     /// Shows this identity from now on, to voters and to learners.
@@ -355,18 +360,21 @@ impl Voting {
         self.disputes.get(&leader).copied()
     }
 
+    /// Delays the next election after a dispute, or after a burst of lost roles.
     pub fn pause_after_lost_role(&mut self, now: Instant) {
         self.attempts_end = self.attempts_end.max(now).plus_ms(ATTEMPT_MS);
         let is_hasty = self.attempts_end.millis_since(now) > ATTEMPTS_AT_ONCE * ATTEMPT_MS;
-        let pause_ms = match self.disputes.is_empty() {
-            false => DISPUTE_PAUSE_MS,
-            true if is_hasty && mark("attempts at a role are paced") => ATTEMPT_MS,
-            true => 0,
+        let pause_ms = if !self.disputes.is_empty() {
+            DISPUTE_PAUSE_MS
+        } else if is_hasty && mark("attempts at a role are paced") {
+            ATTEMPT_MS
+        } else {
+            0
         };
         self.paused_until = self.paused_until.max(now.plus_ms(pause_ms));
     }
 
-    /// Whether this is a vote for a server that this one will not elect.
+    /// Whether this is a vote for a server that this one will not elect: a disputed one, or one of another ensemble.
     pub fn is_for_an_opponent(&self, vote: &Notification) -> bool {
         let is_opponent = self.disputes.contains_key(&vote.leader) || self.mesh.is_foreign(vote.leader);
         vote.state == PeerState::Looking && vote.zxid != Zxid::NONE && is_opponent

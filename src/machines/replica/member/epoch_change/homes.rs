@@ -10,6 +10,9 @@ use crate::replica::EnsembleSettings;
 use crate::replica::core::Core;
 use crate::replica::member::events::Context;
 
+/// The home of a session whose link is long forgotten. No member may speak for it before its client comes back.
+const NO_MEMBER: ServerId = ServerId(-1);
+
 /// Tells the successor where the client of each session is.
 pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &EnsembleSettings, cx: &mut Context<'_>) {
     let core = &*cx.core;
@@ -17,8 +20,7 @@ pub fn send_session_homes(successor: ServerId, leader: &mut Leader, settings: &E
     let home = |(session, _)| {
         let server = match core.sessions.table.owner(session)? {
             Owner::Conn(_) => settings.me,
-            // If its link is long forgotten, no member may speak for it before its client comes back.
-            Owner::Learner(link) => servers.get(&link).copied().unwrap_or(ServerId(-1)),
+            Owner::Learner(link) => servers.get(&link).copied().unwrap_or(NO_MEMBER),
             Owner::Member(server) => server,
         };
         Some(Home { session, server, timeout_ms: core.sessions.table.longest_timeout_ms(session)? })
@@ -34,8 +36,8 @@ pub fn take_session_homes(homes: &[Home], me: ServerId, core: &mut Core) {
     for &Home { session, server, timeout_ms } in homes {
         let is_here = server == me && core.sessions.table.owner(session).is_some();
         // The leader may not know yet what a connection of this server has negotiated.
-        let own_ms = core.sessions.table.live_timeout_ms(session).filter(|_| is_here);
-        let lives = core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms.max(own_ms.unwrap_or(0)));
+        let own_ms = if is_here { core.sessions.table.live_timeout_ms(session).unwrap_or(0) } else { 0 };
+        let lives = core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms.max(own_ms));
         if lives && !is_here {
             core.give_session(session, Owner::Member(server));
         }

@@ -2,11 +2,11 @@
 //! are a zxid rollover, a voter's later promise, a leadership transfer, and the restore of a backup.
 //!
 //! The leader is not in question, so nobody votes. But there is only one way into an epoch: a new link to the leader, a
-//! promise, its lineage, NEWLEADER. Members of ours go that way while their clients wait:
+//! promise, its lineage, NEWLEADER. Ringkeepers go that way while their clients wait:
 //!
 //! ```text
-//!   leader     orders nothing new - all it has ordered is committed - PING of the next epoch, end of links - leads anew
-//!   follower                                                          PING of the next epoch - dials the leader again
+//!   leader     orders nothing new - all is committed - PING of the next epoch, end of links - leads anew
+//!   follower                                           PING of the next epoch - dials the leader again
 //! ```
 //!
 //! For clients this is an election that starts early: they wait in the same hold (`clients/hold.rs`), and if the plan
@@ -37,19 +37,26 @@ impl Member {
         if let Err(departure) = self.epoch_change.tick(&self.role, &self.ensemble.settings, cx) {
             self.leave_role(departure, cx);
         }
-        if let Some(leader) = self.role.established_leader()
-            && !self.epoch_change.is_under_way(cx.now.mono)
-            && let Some(preferred) = self.priority.take_due(leader, cx.now.mono)
-            && self.epoch_change.ask_successor(Some(preferred), Some(leader), cx).is_ok()
-        {
+
+        // A leader hands over to a member with a higher priority.
+        let Some(leader) = self.role.established_leader() else { return };
+        if self.epoch_change.is_under_way(cx.now.mono) {
+            return;
+        }
+        let Some(preferred) = self.priority.take_due(leader, cx.now.mono) else { return };
+        let asked = self.epoch_change.ask_successor(Some(preferred), Some(leader), cx);
+        if asked.is_ok() {
             tracing::info!(server = %preferred, "the successor has a higher ringkeeper.leaderPriority");
         }
     }
 
     /// At the end of a turn: the old epoch may be done.
     pub(super) fn continue_epoch_change(&mut self, cx: &mut Context<'_>) {
-        if cx.core.restore.is_under_way() && restore::review(&self.role, &self.epoch_change, cx.core) {
-            self.epoch_change.plan(cx.now.mono);
+        if cx.core.restore.is_under_way() {
+            restore::note_outcome(&self.role, &self.epoch_change, cx.core);
+            if restore::needs_new_epoch(&self.role, cx.core) {
+                self.epoch_change.plan(cx.now.mono);
+            }
         }
         if self.epoch_change.is_planned() {
             self.end_epoch_when_done(cx);
@@ -70,9 +77,13 @@ impl Member {
             }
             return;
         }
+        // If leadership can no longer move to the successor, this server leads the next epoch too.
         let successor = self.epoch_change.successor().and_then(|successor| leader.successor(Some(successor)).ok());
         if let Some(successor) = successor {
-            self.priority.is_waived = leader.preferred_successor(self.priority.configured, 0) != Some(successor);
+            // After a hand-over for any other reason than priority, this server must not claim the leadership back.
+            let calm_ms = 0;
+            let is_by_priority = leader.preferred_successor(self.priority.configured, calm_ms) == Some(successor);
+            self.priority.is_waived = !is_by_priority;
             send_session_homes(successor, leader, &self.ensemble.settings, cx);
         }
         self.restart_role(next, successor, cx);
@@ -81,7 +92,8 @@ impl Member {
     /// The role ends, and begins again once the disk is at rest. Clients wait in a hold (rule H1).
     pub(super) fn restart_role(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
         let mut hold = self.take_or_begin_hold(cx);
-        hold.announce(next, self.epoch_change.plan(cx.now.mono).end(&self.ensemble.settings));
+        let plan = self.epoch_change.plan(cx.now.mono);
+        hold.announce(next, plan.end(&self.ensemble.settings));
         self.clients.hold = Some(hold);
         self.epoch_change.announce(next, successor, self.role.learners(), cx);
         self.ensemble.dialler.keep_master();
@@ -92,7 +104,8 @@ impl Member {
 }
 
 impl FollowHandler<'_> {
-    /// The leader says that nothing more comes in this epoch, and that `next` begins. `Ok`: this member follows the plan.
+    /// The leader says that nothing more comes in this epoch, and that `next` begins. `Ok`: this member follows the
+    /// plan.
     pub fn on_announced(&mut self, next: Epoch, successor: Option<ServerId>) -> Result<(), Departure> {
         // A member that is still on its way into this epoch can follow only if this epoch was planned too.
         let can_follow = match &self.clients.hold {
@@ -104,7 +117,9 @@ impl FollowHandler<'_> {
             return Err(Departure::holding_clients("the leader begins a new epoch"));
         }
         tracing::info!(epoch = next.0, "the leader begins a new epoch");
-        self.clients.moves.were_missed |= self.ensemble.leader_ability(&self.following.learner) < Ability::LogsMoves;
+        if self.ensemble.leader_ability(&self.following.learner) < Ability::LogsMoves {
+            self.clients.moves.were_missed = true;
+        }
         Ok(())
     }
 }

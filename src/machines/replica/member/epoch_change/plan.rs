@@ -100,11 +100,16 @@ impl EpochChange {
             // A restore takes as long as the disk needs. The deadline restarts, but not the wait for lagging followers.
             plan.began = now.minus_ms(LAG_MS_MAX);
         }
-        match self.plan.take_if(|plan| now > plan.end(settings)) {
-            // Too late, before the announcement. Only a closed link tells the learners that their requests were dropped.
-            Some(Plan { next: None, .. }) => Err(Departure::holding_clients("the end of the epoch gets no quorum")),
-            _ => Ok(()),
+        if now <= plan.end(settings) {
+            return Ok(());
         }
+        let is_announced = plan.next.is_some();
+        self.end_plan();
+        if is_announced {
+            return Ok(());
+        }
+        // Only a closed link tells the learners that their requests were dropped during the plan.
+        Err(Departure::holding_clients("the end of the epoch gets no quorum"))
     }
 
     /// Whether the leader's epoch is to end, and everything in it is committed and on disk.
@@ -156,7 +161,8 @@ impl EpochChange {
 
 // Leadership transfer.
 impl EpochChange {
-    /// Asks `wanted`, or the best follower, to lead next. `leader` is `None` unless this server is the established leader.
+    /// Asks `wanted`, or the best follower, to lead next. `leader` is `None` unless this server is the established
+    /// leader.
     pub fn ask_successor(
         &mut self,
         wanted: Option<ServerId>,
@@ -181,7 +187,9 @@ impl EpochChange {
 
     /// On the leader: the epoch ends, if this is the follower that was asked, and it has answered in time.
     pub fn on_successor_prepared(&mut self, successor: ServerId, now: Instant) {
-        if self.asked.take_if(|(id, at)| *id == successor && now.millis_since(*at) <= PREPARE_MS_MAX).is_some() {
+        let was_asked = self.asked.is_some_and(|(asked, _)| asked == successor);
+        if was_asked && self.is_asked(PREPARE_MS_MAX, now) {
+            self.asked = None;
             self.plan(now).successor = Some(successor);
         }
     }

@@ -36,7 +36,8 @@ impl Priority {
     /// must also show that no follower would be left out, so it counts the voters that it hears.
     pub fn claim(&mut self, requests: &mut LeaseRequests, ensemble: &mut Ensemble, cx: &mut Context<'_>) {
         let now = cx.now.mono;
-        let abstains = self.is_waived || now < self.stepped_back_until && mark("a priority steps back");
+        let has_stepped_back = || now < self.stepped_back_until && mark("a priority steps back");
+        let abstains = self.is_waived || has_stepped_back();
         requests.priority = if abstains { 0 } else { self.configured };
         if requests.priority == 0 || ensemble.settings.observer {
             return;

@@ -5,6 +5,10 @@
 //! snapshot. If another leader comes first, the backup is truncated like any proposal without a quorum.
 //!
 //! A backup with later zxids than the ensemble has waits for one more planned epoch, whose number is above them.
+//!
+//! ```text
+//!   Waiting --all is committed--> Writing --the backup is on disk--> Spreading --the next epoch begins--> Over
+//! ```
 
 use ringkeeper_state::mail::Service;
 use ringkeeper_wire::base::Epoch;
@@ -16,23 +20,27 @@ use crate::replica::member::events::Context;
 use crate::replica::member::learner::replacement::forget_lineage;
 use crate::replica::member::role::Role;
 
-/// A turn ends while a restore is under way. Notes how it has ended, if it has. Returns whether the epoch has to
-/// end for it.
+/// Whether a backup waits for this leader to end its epoch.
+pub(super) fn needs_new_epoch(role: &Role, core: &Core) -> bool {
+    matches!(core.restore, Restore::Waiting(_)) && role.orders()
+}
+
+/// Ends the restore that is under way, if it has succeeded or has lost its leader.
 #[cold]
-pub fn review(role: &Role, epoch_change: &EpochChange, core: &mut Core) -> bool {
-    const UNKNOWN: &str = "The leader has lost its quorum. The next leader decides whether the ensemble has the old data \
-                               or the backup; send the snapshot to it again";
-    let keeps_leading = role.leads() || (epoch_change.is_planned() && !role.is_in_epoch());
+pub(super) fn note_outcome(role: &Role, epoch_change: &EpochChange, core: &mut Core) {
+    const UNKNOWN: &str = "The leader has lost its quorum. The next leader decides whether the ensemble has the old \
+                           data or the backup; send the snapshot to it again";
+    let is_between_epochs = epoch_change.is_planned() && !role.is_in_epoch();
+    let keeps_leading = role.leads() || is_between_epochs;
+    let is_ending_own_epoch = role.leads() && epoch_change.is_planned();
     let outcome = match core.restore {
-        Restore::Waiting(_) if keeps_leading => return role.orders(),
-        Restore::Waiting(_) => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
-        Restore::Writing if !role.leads() || !epoch_change.is_planned() => Err(UNKNOWN),
+        Restore::Waiting(_) if !keeps_leading => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
+        Restore::Writing if !is_ending_own_epoch => Err(UNKNOWN),
         Restore::Spreading(zxid) if role.orders() => Ok(zxid),
         Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),
-        _ => return false,
+        _ => return,
     };
     core.restore = Restore::Over(Some(outcome));
-    false
 }
 
 impl Member {
@@ -41,7 +49,9 @@ impl Member {
     pub(super) fn restore_before(&mut self, next: Epoch, cx: &mut Context<'_>) -> Option<Epoch> {
         let last = cx.core.zxids.proposed;
         match &cx.core.restore {
+            // The backup has later zxids than the ensemble: first an epoch above them begins.
             Restore::Waiting(state) if state.zxid > last => Some(next.max(Epoch::of(state.zxid).next())),
+            // The backup replaces the state in memory, and `swap_for_backup` goes on to `Writing`.
             Restore::Waiting(_) => {
                 self.clients.serve(Service::Nobody, cx);
                 cx.core.release(cx.out);
@@ -52,7 +62,7 @@ impl Member {
                 cx.core.disk().publish(self.data.epochs.current().0, cx.now, cx.out);
                 None
             }
-            Restore::Writing if !cx.core.storage.lineage.is_same() => None,
+            Restore::Writing if !cx.core.storage.lineage.is_same() => None, // It is not published yet.
             Restore::Writing => {
                 cx.core.restore = Restore::Spreading(last);
                 self.diagnostics.on_restored(cx.now);

@@ -75,7 +75,8 @@ impl Triggers {
         // new learners could keep arriving for ever.
         let used_up_since = *self.used_up_since.get_or_insert(now);
         let cannot_wait = now.millis_since(used_up_since) > settings.init_ms() || last.counter() >= COUNTER_URGENT;
-        let is_due = cannot_wait || are_synced && !are_renewing_leases;
+        let are_learners_ready = are_synced && !are_renewing_leases;
+        let is_due = are_learners_ready || cannot_wait;
         if is_due {
             tracing::info!(%last, "the zxid counter is exhausted: starting a new epoch");
         }

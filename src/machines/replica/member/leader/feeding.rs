@@ -78,9 +78,11 @@ impl SyncHandler<'_> {
     pub fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
         // The backlog behind a synchronization may take half of a link's queue.
         let queue_bytes_max = 2 * self.ensemble.tuning.backlog_bytes_max;
-        // A snapshot under way keeps the tree's old values alive. The reserve for those is as large as the tree's limit.
+        // A snapshot under way keeps the tree's old values alive. The reserve for those is as large as the tree's
+        // limit.
         let (reserve, indexes) = cx.core.capacity.limit();
-        let old_trees_max = (reserve / cx.core.tree.weight(indexes).max(1)).max(1) as usize;
+        let tree_weight = cx.core.tree.weight(indexes).max(1);
+        let old_trees_max = (reserve / tree_weight).max(1) as usize;
         cx.steps.master(|out| self.master.learners().drop_costly(queue_bytes_max, old_trees_max, out));
     }
 }

@@ -267,7 +267,8 @@ impl LearnerSync {
         }
         self.reading_ms = None;
         self.unread.remove(&link);
-        if !matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. }) {
+        let has_more = matches!(news, StretchNews::Proven { .. } | StretchNews::Chunk { is_last: false, .. });
+        if !has_more {
             self.stretches.remove(&link);
         }
         match news {
@@ -327,7 +328,7 @@ impl LearnerSync {
     }
 
     pub fn tick(&mut self, elapsed_ms: u64) {
-        self.reading_ms = self.reading_ms.filter(|_| self.reads_journal()).map(|ms| ms + elapsed_ms);
+        self.reading_ms = if self.reads_journal() { self.reading_ms.map(|ms| ms + elapsed_ms) } else { None };
         self.unread.retain(|link| self.stretches.contains_key(link));
     }
 

@@ -46,10 +46,10 @@ impl Member {
         let settings = &self.ensemble.settings;
         let last = cx.core.zxids.proposed;
         // Data from a backup goes on in an epoch that the clock gives.
-        let restored =
-            epoch_after_prepared(last, cx.now.wall).filter(|_| self.data.epochs.current() == Epoch::of(last));
         let mut accepted = self.data.epochs.accepted().0;
-        if let Some(first_epoch) = restored {
+        if let Some(first_epoch) = epoch_after_prepared(last, cx.now.wall)
+            && self.data.epochs.current() == Epoch::of(last)
+        {
             // A leader proposes the epoch after the highest accepted one.
             accepted = accepted.max(first_epoch.0 - 1);
         }
@@ -88,7 +88,8 @@ impl Member {
                 self.data.epochs.write(EpochFile::Current, Epoch(epoch), cx.out);
             }
             LeaderEffect::Activated { designated } => {
-                self.ensemble.activate_through(Zxid(i64::MAX), designated, None, cx);
+                let any_version = Zxid(i64::MAX); // The list that has been committed is the newest one.
+                self.ensemble.activate_through(any_version, designated, None, cx);
                 cx.core.release(cx.out); // The answer leaves before the role may end.
             }
             LeaderEffect::Prepared { successor } => self.epoch_change.on_successor_prepared(successor, cx.now.mono),
@@ -114,7 +115,7 @@ impl Member {
         self.priority.on_leading();
         let core = &mut cx.core;
         self.clients.leases.touches.begin_term(cx.now.mono);
-        // Parity SE-15.
+        // The timeouts in the session table begin anew (parity SE-15).
         core.sessions.table.restart(core.sessions.clock.now());
         core.zxids.proposed = epoch.begin();
         core.writers.begin(Source::Ordering, core.zxids.proposed, cx.now.mono);
@@ -179,7 +180,8 @@ impl Member {
                 }
             }
             MasterEffect::ReadOn { link } => self.learner_sync.read_on(link, cx.out),
-            // The epoch ends, and the learner asks again in the next one. Or this leader has just resigned.
+            // A request is dropped if the epoch is ending, or this leader has just resigned. Its learner asks again in
+            // the next epoch.
             MasterEffect::Request { .. } | MasterEffect::Revalidate { .. }
                 if self.role.leads() && (self.epoch_change.is_planned() || !self.role.orders()) => {}
             MasterEffect::Request { link, .. } | MasterEffect::Revalidate { link, .. }

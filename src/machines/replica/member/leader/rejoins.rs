@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ringkeeper_wire::base::{Instant, ServerId};
 
+/// A member *flaps* if it has joined so often within [`WITHIN_MS`].
 const JOINS: usize = 5;
 const WITHIN_MS: u64 = 300_000;
 
@@ -23,7 +24,9 @@ impl Rejoins {
         let flaps = |joins: &VecDeque<Instant>| {
             joins.get(JOINS - 1).is_some_and(|last| {
                 let span_ms = last.millis_since(joins[0]);
-                span_ms <= WITHIN_MS && now.millis_since(*last) < 2 * span_ms / (JOINS as u64 - 1)
+                let gap_count = JOINS as u64 - 1;
+                let has_stayed = now.millis_since(*last) >= 2 * span_ms / gap_count;
+                span_ms <= WITHIN_MS && !has_stayed
             })
         };
         self.0.iter().filter(|(_, joins)| flaps(joins)).map(|(member, _)| *member).collect()

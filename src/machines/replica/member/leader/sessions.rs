@@ -17,7 +17,8 @@ impl LeadHandler<'_> {
     /// A handshake of this leader's own client.
     pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
         let Connect { origin, session, timeout_ms, .. } = *connect;
-        if session == SessionId::NONE {
+        let wants_new_session = session == SessionId::NONE;
+        if wants_new_session {
             return cx.core.connect(connect, cx.now);
         }
         let lives = cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms);
@@ -26,7 +27,8 @@ impl LeadHandler<'_> {
             return answer_when_confirmed(self.leader, origin, AnswerKind::Refused, cx);
         }
         // Rule O2. Also if the client was here before: it may have written under a successor of this leader.
-        if cx.core.sessions.client_of(session).is_none() || mark("a leader logs every reconnection") {
+        let comes_from_elsewhere = cx.core.sessions.client_of(session).is_none();
+        if comes_from_elsewhere || mark("a leader logs every reconnection") {
             cx.core.log_move(session, cx.now);
         }
         self.share_handshake(session, timeout_ms, cx);
@@ -48,14 +50,16 @@ impl LeadHandler<'_> {
         // Requests that the session sent through its former member are ordered before the move is confirmed.
         Master::Leader(self.leader).send_proposals(cx);
         let answer = Revalidated { session, valid }.packet();
-        // An end may not be committed yet, and a leader that has been replaced does not know the newest sessions.
+        // A refusal waits until a quorum confirms this leader: the session's end may not be committed yet, and a leader
+        // that has been replaced does not know the newest sessions.
         cx.steps.leader(|out| match valid {
             true => self.leader.answer_when_committed(link, &answer, out),
             false => self.leader.confirm(link, &answer, out),
         });
     }
 
-    /// Relays a handshake's touch ahead of the move's proposal. So a quorum has the touch when the move commits (rule L4).
+    /// Relays a handshake's touch ahead of the move's proposal. So a quorum has the touch when the move commits (rule
+    /// L4).
     fn share_handshake(&mut self, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         self.clients.leases.touches.touch(session, timeout_ms, cx.now.mono);
         self.relay_touches(cx);

@@ -93,6 +93,7 @@ impl Dialler {
 
     /// Whether this attempt goes to an observer master.
     fn tries_master(&self, leader: ServerId, settings: &EnsembleSettings) -> bool {
+        // The leader is no observer master.
         let is_leader = |voter: ServerId| voter == leader && mark("each observer master is tried once");
         let master_count = self.voters.iter().filter(|voter| !is_leader(**voter)).count();
         // A leader that finishes a reconfiguration may need this observer before it has any follower that serves.
@@ -108,10 +109,10 @@ impl Dialler {
                 self.next = 0;
                 begins_new_round = true;
             }
+            let voter = self.voters.get(self.next).copied();
             self.next += 1;
-            match self.voters.get(self.next - 1) {
-                Some(voter) if *voter == leader => {}
-                voter => return voter.map(|voter| PickedMaster { id: *voter, begins_new_round }),
+            if voter != Some(leader) {
+                return voter.map(|id| PickedMaster { id, begins_new_round });
             }
         }
         None
@@ -196,13 +197,14 @@ impl LeaderConnection {
     }
 
     pub fn send(&mut self, bytes: Bytes, out: &mut Effects) {
-        match self.requests.as_mut().filter(|_| is_of_a_client(&bytes)) {
-            Some(queue) => {
-                if !queue.push(bytes, Instant::default(), effects_of(self.link, out)) {
+        match &mut self.requests {
+            Some(queue) if is_of_a_client(&bytes) => {
+                let has_room = queue.push(bytes, Instant::default(), effects_of(self.link, out));
+                if !has_room {
                     queue.flush(effects_of(self.link, out)); // The driver ends a link for which so much waits.
                 }
             }
-            None => out.peer.push(PeerEffect::Send { link: self.link, bytes }),
+            _ => out.peer.push(PeerEffect::Send { link: self.link, bytes }),
         }
     }
 
@@ -215,9 +217,11 @@ impl LeaderConnection {
 
 /// A write, a `sync` or a handshake. A request for a lease is a REVALIDATE of the session 0.
 fn is_of_a_client(packet: &[u8]) -> bool {
-    const DATA_AT: usize = 16;
+    // Behind the packet's type, its zxid and the length of its data.
+    const SESSION_AT: usize = 4 + 8 + 4;
     let is = |kind: PacketKind| packet.starts_with(&kind.code().to_be_bytes());
-    is(PacketKind::Request) || is(PacketKind::Revalidate) && !packet[DATA_AT..].starts_with(&[0; 8])
+    let is_handshake = || is(PacketKind::Revalidate) && !packet[SESSION_AT..].starts_with(&[0; 8]);
+    is(PacketKind::Request) || is_handshake()
 }
 
 fn effects_of(link: LinkId, out: &mut Effects) -> impl FnMut(ToDriver) {

@@ -72,14 +72,21 @@ impl Digests {
             return if is_apache() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
         }
         core.telemetry.metrics.count(Counter::DigestMismatchesCount);
-        if !(is_apache() && mark("Apache's digest is advice")) {
-            tracing::error!(code = "RK3201", %zxid, leader = promised.tree, here = digest, "the tree differs from the leader's");
+        let is_only_advice = is_apache() && mark("Apache's digest is advice");
+        if !is_only_advice {
+            tracing::error!(
+                code = "RK3201", %zxid, leader = promised.tree, here = digest,
+                "the tree differs from the leader's"
+            );
             return DigestCheck::Disputed;
         }
         if self.difference.is_none()
             && let Some(left_out) = core.telemetry.session_log.allow(now)
         {
-            tracing::warn!(code = "RK3201", %zxid, left_out, "the digest of Apache's leader differs from this tree's; still serving");
+            tracing::warn!(
+                code = "RK3201", %zxid, left_out,
+                "the digest of Apache's leader differs from this tree's; still serving"
+            );
         }
         let difference = self.difference.get_or_insert(Difference {
             since: now,
@@ -107,6 +114,7 @@ impl Digests {
         }
         difference.polled = now;
         let supporters = std::mem::take(&mut difference.supporters);
+        // Before the first poll, or after a pause, the answers may be old.
         let are_fresh = since_poll_ms < 2 * POLL_MS;
         Some(if are_fresh { supporters } else { BTreeSet::new() })
     }

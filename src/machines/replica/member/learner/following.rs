@@ -101,10 +101,10 @@ impl Following {
 
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         cx.steps.learner(|out| self.learner.on_tick(cx.now.mono, out));
+        let Some(master) = &mut self.master else { return };
         // Rule S3: pings would keep the observers from looking for a master that has a leader.
-        if let Some(master) = &mut self.master
-            && !(self.suspicion.is_isolated() && mark("an isolated observer master is silent"))
-        {
+        let stays_silent = self.suspicion.is_isolated() && mark("an isolated observer master is silent");
+        if !stays_silent {
             cx.steps.master(|out| master.on_tick(cx.now.mono, out));
         }
     }
@@ -120,9 +120,9 @@ impl Following {
         }
     }
 
-    /// DIFF: the leader's lineage continues this one, so everything up to `last` is committed. A COMMIT that was lost
-    /// with the last link does not come again.
-    pub fn keep_lineage(&mut self, last: Zxid) {
+    /// After DIFF or TRUNC: the leader's lineage continues this one from `last`, so everything up to there counts as
+    /// committed. A COMMIT that was lost with the last link does not come again.
+    pub fn continue_from(&mut self, last: Zxid) {
         self.committed = last;
     }
 
@@ -169,7 +169,9 @@ impl Following {
     /// Does nothing while a list of servers is being written.
     pub fn answer_pings(&mut self, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         if !cx.core.storage.awaits_files() {
-            std::mem::take(&mut self.pings).into_iter().for_each(|zxid| self.pong(zxid, settings, cx));
+            for zxid in std::mem::take(&mut self.pings) {
+                self.pong(zxid, settings, cx);
+            }
         }
     }
 
@@ -182,8 +184,9 @@ impl Following {
 
     /// Sends as many touched sessions as fit a packet. The others go with the next one.
     fn pong(&mut self, zxid: Zxid, settings: &EnsembleSettings, cx: &mut Context<'_>) {
-        let next = self.touched.keys().nth(settings.field_bytes_max / TOUCH_BYTES).copied();
-        let later = next.map(|next| self.touched.split_off(&next)).unwrap_or_default();
+        let touches_per_packet = settings.field_bytes_max / TOUCH_BYTES;
+        let first_left_out = self.touched.keys().nth(touches_per_packet).copied();
+        let later = first_left_out.map(|session| self.touched.split_off(&session)).unwrap_or_default();
         let touched: Vec<_> = std::mem::replace(&mut self.touched, later).into_iter().collect();
         cx.steps.learner(|out| self.learner.pong(zxid, &touched, out));
     }

@@ -8,7 +8,9 @@
 //! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
 //! order, and those of another member's connection come before the leader confirms the session's move to this one.
 //! Only their refusals can come later (rule O8).
-//! When the session moves away, the logged move ends its connection here. Where no move is logged, `matching.rs` does.
+//!
+//! When the session moves away, the logged move ends its connection here. Where no move is logged, `apply_and_answer`
+//! ends it at the first transaction that has a write's cxid but cannot come from that write (`matching.rs`).
 
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Submit};
@@ -25,7 +27,9 @@ use ringkeeper_zab::sessions::Ability;
 
 use super::matching::may_have_caused;
 use crate::replica::core::{Core, MOVE_XID};
-use crate::replica::member::clients::requests::{Entry, Request, Requester, Requests, State, is_barrier, sync_answer};
+use crate::replica::member::clients::requests::{
+    Entry, Request, RequestId, Requester, Requests, State, UPGRADE_ORIGIN, is_barrier, sync_answer,
+};
 use crate::replica::member::epoch_change::homes::reclaim_session;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::FollowHandler;
@@ -47,15 +51,18 @@ impl Requests {
     pub fn send(&mut self, mut request: Request, learner: &mut Learner, cx: &mut Context<'_>) {
         let is_sync = matches!(request, Request::Sync(_));
         match &mut request {
-            Request::Write(it, _) | Request::Sync(it) => {
-                let op = if is_sync { OpCode::Sync } else { it.op };
+            Request::Write(submit, _) | Request::Sync(submit) => {
+                // The end of a local session also travels as a sync.
+                let op = if is_sync { OpCode::Sync } else { submit.op };
                 // Lent to the packet: a clone would cost an atomic operation.
-                let body = std::mem::take(&mut it.body);
-                let forwarded = Forwarded { session: it.session, cxid: it.xid, op: op.code(), body };
-                cx.steps.learner(|out| learner.forward(&forwarded, &it.ids, out));
-                it.body = forwarded.body;
+                let body = std::mem::take(&mut submit.body);
+                let forwarded = Forwarded { session: submit.session, cxid: submit.xid, op: op.code(), body };
+                cx.steps.learner(|out| learner.forward(&forwarded, &submit.ids, out));
+                submit.body = forwarded.body;
             }
-            Request::Handshake(it) => cx.steps.learner(|out| learner.revalidate(it.session, it.timeout_ms, out)),
+            Request::Handshake(handshake) => {
+                cx.steps.learner(|out| learner.revalidate(handshake.session, handshake.timeout_ms, out))
+            }
             Request::ObserverSync(_) | Request::Closed(_) => unreachable!("this member has no packet for {request:?}"),
         }
         self.push(request, State::Sent);
@@ -75,26 +82,33 @@ impl FollowHandler<'_> {
             return cx.steps.learner(|out| self.following.learner.forward(&request, &ids, out));
         }
         let session = request.session;
-        let moved = cx.core.sessions.table.owner(session).is_some_and(|owner| owner != Owner::Learner(link))
-            && !self.following.observers().is_some_and(|observers| reclaim_session(session, link, observers, cx.core));
-        // The upgrade of a local session is the observer's own request, not its client's.
-        let is_upgrade = request.op == OpCode::CreateSession.code();
-        // So is the end of a session by the operator.
-        let is_operators = (request.op, request.cxid) == (OpCode::CloseSession.code(), Xid::default())
-            && ids.iter().any(|id| id.scheme == SUPER);
-        if !is_upgrade
-            && !is_operators
-            && (moved || self.clients.requests.is_superseded(session, Requester::Observer(link)))
-        {
+        let has_session = self.claim_for_observer(session, link, cx.core);
+        // Two requests are the observer's own, not its client's: to create a session, and to end one for the operator.
+        let is_creation = request.op == OpCode::CreateSession.code();
+        let is_from_client = !is_creation && !is_close_by_operator(&request, &ids);
+        let has_client_left =
+            || !has_session || self.clients.requests.is_superseded(session, Requester::Observer(link));
+        if is_from_client && has_client_left() {
             // The session's client has left this observer. The leader cannot tell the clients of our observers from
             // ours, so it would order this late request behind newer ones. As an unknown operation it is refused, and
             // the observer gets that answer in the right order.
             request.op = OpCode::Error.code();
         }
-        if is_upgrade {
+        if is_creation {
             self.following.note_opening(session, link);
         }
         cx.steps.learner(|out| self.following.learner.forward(&request, &ids, out));
+    }
+
+    /// Returns whether the observer on `link` may speak for the session. If the observer had the session on an earlier
+    /// link, this link becomes the owner.
+    #[inline]
+    fn claim_for_observer(&self, session: SessionId, link: LinkId, core: &mut Core) -> bool {
+        if core.sessions.table.owner(session).is_none_or(|owner| owner == Owner::Learner(link)) {
+            return true;
+        }
+        let Some(observers) = self.following.observers() else { return false };
+        reclaim_session(session, link, observers, core)
     }
 
     /// Applies a transaction of the leader to the tree. Returns the answer for its client, if that is connected here.
@@ -110,43 +124,62 @@ impl FollowHandler<'_> {
             self.clients.requests.take_write(session, cxid)
         else {
             core.writers.on_proposed(session, zxid, None, &core.settings.rules.auth);
-            // Apache's snapshot may show what follows it: the digest tells whether all is well.
+            // This may fail, because Apache's snapshot may contain the transaction already. The digest decides.
             let _ = core.tree.apply(header, txn, changes);
             return None;
         };
         let id = *id;
         let to = write.origin;
+        let is_upgrade = to == UPGRADE_ORIGIN;
+
+        // In three cases a transaction with the write's session and cxid may be *foreign*: from another request.
+        let may_be_from_a_server = cxid.0 <= 0; // As a move or an expiry.
         let may_have_moved = self.clients.moves.doubts(session);
-        // The transaction may be another connection's. Servers' own requests have no positive cxid.
-        let may_be_foreign =
-            cxid.0 <= 0 || may_have_moved || self.following.learner.leader_ability() < Ability::LogsMoves;
+        let are_moves_unlogged = || self.following.learner.leader_ability() < Ability::LogsMoves;
+        let may_be_foreign = may_be_from_a_server || may_have_moved || are_moves_unlogged();
         let is_own = !may_be_foreign || may_have_caused(write.op, &write.body, txn);
         core.writers.on_proposed(session, zxid, is_own.then_some(&write.ids), &core.settings.rules.auth);
         if !is_own {
             let _ = core.tree.apply(header, txn, changes);
             *state = State::Done;
-            return (to != Origin::ELSEWHERE).then_some(Answer { to, kind: AnswerKind::Hangup });
+            // Nobody can tell what becomes of the write, so its connection ends.
+            return if is_upgrade { None } else { Some(Answer { to, kind: AnswerKind::Hangup }) };
         }
         let mut answer = Answer { to, kind: apply_own(write, *refusal, header, txn, changes, core) };
         if core.settings.audits && !is_barrier(to) {
             core.waiting.note_for_audit(write, zxid, &answer);
         }
         // Only a `Proposed` write is submitted again if its transaction is truncated (rule O6).
-        let is_repeatable = matches!(answer.kind, AnswerKind::Reply { .. }) || to == Origin::ELSEWHERE;
+        let is_repeatable = matches!(answer.kind, AnswerKind::Reply { .. }) || is_upgrade;
         *state = if is_repeatable { State::Proposed(zxid) } else { State::Done };
         if self.clients.requests.has_syncs() {
-            // A failure names no operation, so it may be another connection's. If this connection has an earlier sync
-            // with the same xid, the client would take the sync's success for the answer to its write.
-            let has_failed = matches!(txn, Txn::Error { .. }) || txn.is_failed_multi();
-            let shares_xid = |sync: &Submit| sync.origin == to && sync.xid == cxid;
-            if may_be_foreign && has_failed && self.clients.requests.client_syncs().any(shares_xid) {
-                answer.kind = AnswerKind::Hangup;
-                self.clients.requests.get_mut(id).state = State::Done;
-            } else if !may_have_moved && is_of_connection(header, to, core) {
-                self.clients.requests.overtake_syncs(id, zxid);
-            }
+            let may_be_foreign_failure = may_be_foreign && (matches!(txn, Txn::Error { .. }) || txn.is_failed_multi());
+            self.review_syncs(id, header, may_be_foreign_failure, &mut answer, core);
         }
-        (to != Origin::ELSEWHERE).then_some(answer)
+        if is_upgrade { None } else { Some(answer) }
+    }
+
+    /// The transaction of `write` has come while syncs are unanswered. Notes that it has overtaken the earlier ones,
+    /// or turns `answer` into a hang-up if its client could confuse the answers.
+    #[inline]
+    fn review_syncs(
+        &mut self,
+        write: RequestId,
+        header: &TxnHeader,
+        may_be_foreign_failure: bool,
+        answer: &mut Answer,
+        core: &Core,
+    ) {
+        let requests = &mut self.clients.requests;
+        // A failure names no operation, so it matches any write. If this connection has an earlier sync with the same
+        // xid, the client would take the sync's success for the answer to its write.
+        let shares_xid = |sync: &Submit| sync.origin == answer.to && sync.xid == header.cxid;
+        if may_be_foreign_failure && requests.client_syncs().any(shares_xid) {
+            answer.kind = AnswerKind::Hangup;
+            requests.get_mut(write).state = State::Done;
+        } else if !self.clients.moves.doubts(header.session) && is_of_connection(header, answer.to, core) {
+            requests.overtake_syncs(write, header.zxid);
+        }
     }
 
     /// The leader has answered the oldest `sync`.
@@ -161,6 +194,13 @@ impl FollowHandler<'_> {
             _ => {} // Nobody has asked.
         }
     }
+}
+
+#[inline]
+fn is_close_by_operator(request: &Forwarded, ids: &AuthIds) -> bool {
+    request.op == OpCode::CloseSession.code()
+        && request.cxid == Xid::default()
+        && ids.iter().any(|id| id.scheme == SUPER)
 }
 
 /// Whether the transaction is no move, and `connection` still has its session. Only then does the transaction show how

@@ -53,8 +53,8 @@ impl LivenessHandler<'_> {
             following.learner.silent_ms(now) >= ensemble.settings.sync_ms()
         } else {
             // A leader that receives nothing still pings those who wait for UPTODATE, so its pings prove nothing.
-            following.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE")
-                || following.learner.silent_ms(now) >= timers::PROBE_INTERVAL_MS
+            let awaits_up_to_date = following.learner.awaits_up_to_date() && mark("a leader is probed before UPTODATE");
+            awaits_up_to_date || following.learner.silent_ms(now) >= timers::PROBE_INTERVAL_MS
         };
         if !needs_probe {
             following.probes.on_leader_alive();
@@ -72,7 +72,8 @@ impl LivenessHandler<'_> {
             tracing::info!(%leader, "the leader is silent: asking the voters whether they still reach it");
             self.ensemble.voting.begin_inquiry();
         }
-        if self.following.suspicion.on_overdue(cx.now.mono) {
+        let is_question_due = self.following.suspicion.on_overdue(cx.now.mono);
+        if is_question_due {
             let election = self.ensemble.voting.election();
             let question = if is_elector(self.following, self.ensemble) {
                 election.suspicion_of(leader)

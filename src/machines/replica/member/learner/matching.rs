@@ -37,24 +37,39 @@ pub fn may_have_caused(op: OpCode, record: &[u8], txn: &Txn<'_>) -> bool {
     }
 }
 
-/// Each operation must fit the next transaction. Keeper's recursive removal is preceded by any number of deletions, and
-/// each of Keeper's operations may become a check.
+/// Whether the operations of a multi fit its transactions, one by one. A failed multi shows only their number.
 fn multi_fits(ops: &[Write<'_>], txns: &[Txn<'_>]) -> bool {
     if txns.iter().any(|txn| matches!(txn, Txn::Error { .. })) {
         return ops.len() == txns.len();
     }
     let mut txns = txns.iter();
-    let mut next_fits = |op: &Write<'_>| {
-        let is_removed = |txn: &Txn<'_>| matches!((op, txn), (Write::RemoveRecursive { path: top, .. }, Txn::Delete { path, .. }) if path.starts_with(&**top));
-        txns.find(|txn| !is_removed(txn)).is_some_and(|txn| match (op, txn) {
-            (Write::Plain(op), txn) => fits(op, txn),
-            (_, Txn::Check { .. }) => true,
-            (Write::CreateIfNotExists(create), txn) => creates(create, txn),
-            (Write::TryRemove { path: asked, .. }, Txn::Delete { path, .. }) => asked == path,
-            _ => false,
-        })
-    };
-    ops.iter().all(&mut next_fits) && txns.next().is_none()
+    for op in ops {
+        let Some(txn) = txns.find(|txn| !is_recursive_deletion(op, txn)) else { return false };
+        if !write_fits(op, txn) {
+            return false;
+        }
+    }
+    txns.next().is_none()
+}
+
+/// ClickHouse Keeper's `RemoveRecursive` becomes any number of deletions, and then a check. Whether `txn` may be one
+/// of those deletions.
+fn is_recursive_deletion(op: &Write<'_>, txn: &Txn<'_>) -> bool {
+    match (op, txn) {
+        (Write::RemoveRecursive { path: top, .. }, Txn::Delete { path, .. }) => path.starts_with(&**top),
+        _ => false,
+    }
+}
+
+fn write_fits(op: &Write<'_>, txn: &Txn<'_>) -> bool {
+    match (op, txn) {
+        (Write::Plain(op), txn) => fits(op, txn),
+        // The other operations are ClickHouse Keeper's. Each of them may be logged as a check.
+        (_, Txn::Check { .. }) => true,
+        (Write::CreateIfNotExists(create), txn) => creates(create, txn),
+        (Write::TryRemove { path: asked, .. }, Txn::Delete { path, .. }) => asked == path,
+        _ => false,
+    }
 }
 
 fn fits(op: &MultiOp<'_>, txn: &Txn<'_>) -> bool {

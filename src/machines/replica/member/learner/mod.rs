@@ -48,12 +48,10 @@ impl Member {
         let settings = &self.ensemble.settings;
         let now = cx.now.mono;
         let disputed = self.ensemble.voting.dispute_with(leader);
-        // Rule R1: such data counts only if the election has let this server vote with it.
-        let may_have_forgotten = self.data.origin(cx.core) != DataOrigin::Ensemble;
-        let has_lineage = self.data.may_vote
-            && disputed.is_none()
-            && (!may_have_forgotten
-                || self.ensemble.voting.election().has_vote() && settings.view.is_voter(settings.me));
+        // Rule R1: an empty or prepared disk counts only if the election has let this server vote with it.
+        let has_voted = self.ensemble.voting.election().has_vote() && settings.view.is_voter(settings.me);
+        let is_data_trusted = self.data.origin(cx.core) == DataOrigin::Ensemble || has_voted;
+        let has_lineage = self.data.may_vote && disputed.is_none() && is_data_trusted;
         let summary = Summary {
             accepted: self.data.epochs.accepted().0,
             current: self.data.epochs.current().0,
@@ -74,7 +72,8 @@ impl Member {
         connection.dial_when_due(&mut self.links, self.ensemble.voting.link_ids(), cx);
         self.role = Role::Following(Box::new(Following::new(learner, connection, now)));
         if is_new_master && self.epoch_change.is_planned() {
-            self.clients.disconnect_all(&mut self.epoch_change, cx); // The leader expects these clients' requests through the old master.
+            // The leader expects these clients' requests through the old observer master.
+            self.clients.disconnect_all(&mut self.epoch_change, cx);
         }
     }
 
@@ -91,12 +90,13 @@ impl Member {
             LearnerEffect::Promise { epoch } => self.data.epochs.write(EpochFile::Accepted, Epoch(epoch), cx.out),
             LearnerEffect::Diff => {
                 tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
-                following.keep_lineage(cx.core.zxids.proposed);
+                following.continue_from(cx.core.zxids.proposed);
             }
             LearnerEffect::Truncate { to } => handler.on_truncate(to, cx),
             LearnerEffect::Proposal { zxid, record } if handler.following.rejoin.is_some() => {
                 handler.on_repeated(zxid, record, cx)
             }
+            // The synchronization goes on before the leader has repeated all proposals (`rejoin.rs`).
             LearnerEffect::Settle { .. } | LearnerEffect::Inform { .. } if handler.following.rejoin.is_some() => {
                 return Err(Departure::dropping_clients("the leader lacks proposals of its own epoch"));
             }
@@ -104,6 +104,7 @@ impl Member {
             LearnerEffect::Stream { bytes } => {
                 handler.on_snapshot_bytes(&bytes, &mut self.epoch_change, &mut self.diagnostics, cx)?
             }
+            // NEWLEADER.
             LearnerEffect::Settle { config } => {
                 clients.leases.touches.on_joining();
                 ensemble.take_leaders_list(&String::from_utf8_lossy(&config), cx);
@@ -139,7 +140,7 @@ impl Member {
             LearnerEffect::Revalidated { session, valid } => handler.on_revalidated(Revalidated { session, valid }, cx),
             LearnerEffect::Synced => handler.on_synced(cx),
 
-            // The end of the epoch.
+            // The end of the epoch. `Prepare` asks this server to lead the next one.
             LearnerEffect::Prepare if handler.clients.is_shutting_down() => {}
             LearnerEffect::Prepare => self.epoch_change.agree_to_lead(ensemble.settings.me, &following.learner, cx),
             LearnerEffect::Homes(homes) => take_session_homes(&homes, ensemble.settings.me, cx.core),
@@ -193,8 +194,9 @@ impl FollowHandler<'_> {
         }
     }
 
-    /// The synchronized lineage is durable, so its epoch may be written. An observer that does not log does so only after
-    /// a snapshot: should it become a voter, the epoch would otherwise claim a lineage that was only in its memory.
+    /// The synchronized lineage is durable, so its epoch may be written. An observer that does not log does so only
+    /// after a snapshot: should it become a voter, the epoch would otherwise claim a lineage that was only in its
+    /// memory.
     fn adopt_epoch(&mut self, epoch: Epoch, files: &mut EpochFiles, cx: &mut Context<'_>) {
         if self.ensemble.settings.logs() || self.following.sync.is_published() {
             files.write(EpochFile::Current, epoch, cx.out);
@@ -212,8 +214,9 @@ impl FollowHandler<'_> {
     }
 
     fn on_ping(&mut self, zxid: Zxid, cx: &mut Context<'_>) {
-        // A ping may overtake proposals. A sweep would then drop the touches of sessions that are not open here yet.
-        if self.ensemble.settings.observer || zxid <= cx.core.zxids.proposed.max(cx.core.zxids.committed) {
+        // A sweep drops the touches of unknown sessions. If the ping has overtaken proposals, those may yet open them.
+        let has_overtaken_proposals = zxid > cx.core.zxids.proposed.max(cx.core.zxids.committed);
+        if self.ensemble.settings.observer || !has_overtaken_proposals {
             self.clients.leases.touches.sweep(&cx.core.sessions.table, cx.now.mono);
         }
         self.following.suspicion.end();

@@ -27,12 +27,15 @@ impl FollowHandler<'_> {
         let last = cx.core.zxids.proposed;
         // Rule C4.
         let has_committed_early = cx.core.zxids.committed > to.max(epoch.begin());
-        let keeps_proposals = self.clients.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch))
-            && Epoch::of(last) == epoch
-            && to < last
-            && (!has_committed_early || mark("a returning follower keeps its early commits"))
+        let holds_clients = self.clients.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch));
+        let will_be_repeated = Epoch::of(last) == epoch && to < last;
+        let may_keep_commits = || !has_committed_early || mark("a returning follower keeps its early commits");
+        let is_reconfiguring = || self.ensemble.views().next.is_some();
+        let keeps_proposals = holds_clients
+            && will_be_repeated
+            && may_keep_commits()
             && !self.ensemble.settings.observer
-            && self.ensemble.views().next.is_none()
+            && !is_reconfiguring()
             && mark("a returning follower keeps outstanding proposals");
         if !keeps_proposals {
             return self.truncate_after(to, cx);
@@ -40,7 +43,7 @@ impl FollowHandler<'_> {
         tracing::info!(mode = "Diff", after = %last, committed = %to, "synchronizing");
         let committed = if has_committed_early { cx.core.zxids.committed } else { to };
         self.following.rejoin = Some(Rejoin { committed, repeated: VecDeque::new() });
-        self.following.keep_lineage(committed);
+        self.following.continue_from(committed);
         cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));
     }
 

@@ -20,6 +20,7 @@ use crate::replica::{EpochFile, Reload, ReloadResult};
 const REPLACED: &str = "this server's data is replaced";
 
 impl FollowHandler<'_> {
+    /// A part of the leader's snapshot. The last part replaces the state in memory, and may have packets behind it.
     pub fn on_snapshot_bytes(
         &mut self,
         bytes: &[u8],
@@ -50,7 +51,7 @@ impl Member {
     /// begun.
     pub(in super::super) fn reload(&mut self, ReloadResult { what, state }: ReloadResult, cx: &mut Context<'_>) {
         match what {
-            // Memory had left the disk: a snapshot was not published, or a transaction was disputed.
+            // Memory had a state that the disk has not: a snapshot was not published, or a transaction was disputed.
             Reload::All => match state {
                 Ok(state) => {
                     cx.core.restore(state, cx.out);
@@ -59,7 +60,8 @@ impl Member {
                 // The disk was readable at the start, and only this process writes to it.
                 Err(what) => cx.core.disk().on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
             },
-            // A marker is on its way to disk. The disk is read again when it has landed.
+            // The lineage cannot be replaced while the journal writes a marker. So this result is dropped, and
+            // `DataState::reconcile_with_disk` asks again when the disk is idle.
             Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
             // The state before an unfinished synchronization.
             Reload::Below(_) => match state {
@@ -74,6 +76,7 @@ impl Member {
                         %what,
                         "cannot restore the state before an unfinished synchronization; requesting a snapshot"
                     );
+                    // The old state stays. A server without a vote reports no data, and so gets a snapshot.
                     cx.core.storage.lineage = LineageState::Same;
                     self.data.may_vote = false;
                 }
@@ -88,8 +91,7 @@ impl Member {
                     }
                 }
                 Err(why) => {
-                    // Not a zxid of ours: only a snapshot can bring the lineages together (spec: quorum 25, T-9,
-                    // D-11).
+                    // Only a snapshot can bring the two lineages together (spec: quorum 25, T-9, D-11).
                     tracing::error!(
                         code = "RK3203",
                         %why,
@@ -132,7 +134,7 @@ impl Member {
     }
 }
 
-/// The core has another state: the member and the shards go on from it.
+/// The core's state has been replaced. Resets all that the member and the shards have derived from the old one.
 pub fn forget_lineage(ensemble: &mut Ensemble, learner_sync: &mut LearnerSync, cx: &mut Context<'_>) {
     ensemble.voting.on_tree_replaced();
     cx.core.tree.checkpoint(cx.core.zxids.proposed);

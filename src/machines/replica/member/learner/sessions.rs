@@ -1,4 +1,5 @@
-//! Sessions on a learner: their beginning, moves and end as the leader logs them, and the lease on which they are served.
+//! Sessions on a learner: their beginning, moves and end as the leader logs them, and the lease on which they are
+//! served.
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Connect};
 use ringkeeper_state::session::Owner;
@@ -69,16 +70,19 @@ impl FollowHandler<'_> {
             handshake.last_move = header.zxid;
         });
         let connection = self.clients.moves.on_moved(header.session, core)?;
-        // Apache's observer master confirms a move before it passes the move on: there the connection may be the new one.
+        // Apache's observer master answers a handshake before it passes the move on. Under such a server the
+        // connection here may be the new one already.
         let is_old = self.following.learner.leader_ability() >= Ability::LogsMoves;
         is_old.then(|| hang_up(connection))
     }
 
     /// Only the leader opens global sessions, and confirms old ones.
     pub fn on_connect(&mut self, connect: &Connect, cx: &mut Context<'_>) {
-        let request = match connect.session {
-            SessionId::NONE => creation(cx.core.sessions.new_id(), connect.timeout_ms, connect.origin),
-            session => Requester::Client(connect.origin).handshake(session, connect.timeout_ms),
+        let wants_new_session = connect.session == SessionId::NONE;
+        let request = if wants_new_session {
+            creation(cx.core.sessions.new_id(), connect.timeout_ms, connect.origin)
+        } else {
+            Requester::Client(connect.origin).handshake(connect.session, connect.timeout_ms)
         };
         self.send(request, cx);
     }
@@ -89,16 +93,18 @@ impl FollowHandler<'_> {
         let Some(handshake) = self.clients.requests.take_handshake(session, State::Sent) else { return };
         let Handshake { requester, timeout_ms, move_count, last_move, .. } = handshake;
         // Whether the last logged move is that of this handshake. Of several, it is so only if the answer names it.
-        let is_newest =
-            move_count == 1 || self.following.learner.is_own_move(last_move) && mark("an answer names its move");
+        let is_named = || self.following.learner.is_own_move(last_move) && mark("an answer names its move");
+        let is_newest = move_count == 1 || is_named();
         let core = &mut *cx.core;
         let is_known_here = core.sessions.table.contains(session);
-        match (requester, valid, is_known_here) {
-            (Requester::Client(origin), true, true) => {
+        match requester {
+            Requester::Client(origin) if valid && is_known_here => {
                 core.give_session(session, Owner::Conn(origin));
                 core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
-                // Rule O4. Apache's leader logs no move, so any proposal may be a write of the session.
-                let awaited = if last_move == Zxid::ZERO { core.zxids.proposed } else { last_move };
+                // Rule O4: the grant waits for the move's commit. Apache's leader logs no move, so there it waits for
+                // all proposals, any of which may be a write of the session.
+                let is_move_logged = last_move != Zxid::ZERO;
+                let awaited = if is_move_logged { last_move } else { core.zxids.proposed };
                 if awaited > core.zxids.committed {
                     core.answer_after_commit(origin, AnswerKind::Granted { session, timeout_ms });
                     self.clients.grants.on_queued(origin, cx);
@@ -107,11 +113,13 @@ impl FollowHandler<'_> {
                 }
                 self.clients.moves.on_granted(session, is_newest);
             }
-            // The answer comes behind the commit of the session's end, which Apache's leader does not wait for.
-            (Requester::Client(origin), false, false) => core.answer_after_commit(origin, AnswerKind::Refused),
+            // The session has ended. Apache's leader says so before that is committed, so the refusal waits here.
+            Requester::Client(origin) if !valid && !is_known_here => {
+                core.answer_after_commit(origin, AnswerKind::Refused)
+            }
             // The session's beginning or end has not reached this server yet. The client asks again.
-            (Requester::Client(origin), ..) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
-            (Requester::Observer(link), ..) => {
+            Requester::Client(origin) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
+            Requester::Observer(link) => {
                 if valid {
                     // If the session was on a connection of this server before, that connection ends: the leader cannot
                     // tell this server's clients from its observers' clients.
@@ -153,6 +161,8 @@ impl FollowHandler<'_> {
             ensemble.voting.change_identity(identity, following.master().map(ObserverMaster::learners_mut));
         }
         clients.leases.on_granted(following, ensemble, clients.service(), cx);
+
+        // The terms of the lease also show what the leader and the other voters can do.
         writers::ask_for_notes(&mut following.learner, cx);
         ensemble.peers.on_lease(terms, ensemble.settings.view.voters());
         ensemble.peers.note(following.source(), following.learner.leader_ability());

@@ -56,8 +56,9 @@ impl Synchronization {
         let has_digest_differed = voting.dispute_with(voting.leader()).is_some();
         // The beginning of an epoch is no transaction: a snapshot may lie before it.
         let is_shorter = snapshot.zxid < last && last.counter() > 0;
-        self.keeps_old_files =
-            last > Zxid::ZERO && (has_digest_differed || is_shorter || !snapshot.tree.may_continue(&core.tree, last));
+        let has_data = last > Zxid::ZERO;
+        let is_unrelated = || !snapshot.tree.may_continue(&core.tree, last);
+        self.keeps_old_files = has_data && (has_digest_differed || is_shorter || is_unrelated());
         // Only an agreed identity proves that the leader's data is of the same ensemble.
         let may_be_foreign = self.keeps_old_files && !voting.credentials.is_agreed();
         self.drops_history = has_digest_differed || may_be_foreign;

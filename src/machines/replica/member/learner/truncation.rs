@@ -21,13 +21,15 @@ impl FollowHandler<'_> {
         if to == core.storage.journal.last_durable() && to == core.zxids.proposed {
             return self.finish_truncation(cx);
         }
-        if !core.return_to(to, cx.out) {
+        let is_undone_in_memory = core.return_to(to, cx.out);
+        if !is_undone_in_memory {
             // The proposals were read at the start, so the shards have them too.
             return core.storage.request_reload(Reload::Through(to), cx.out);
         }
         // The beginning of an epoch is no transaction, and may be committed behind `to`.
         let kept = to.max(core.zxids.committed);
-        let mut to_disconnect = self.clients.requests.on_truncated(kept, core.waiting.truncate_after(kept));
+        let dropped_answers = core.waiting.truncate_after(kept);
+        let mut to_disconnect = self.clients.requests.on_truncated(kept, dropped_answers);
         // These sessions have lost their createSession.
         for truncated in core.truncate_sessions(&to_disconnect) {
             let was_local = self.ensemble.settings.local_sessions && core.sessions.ids.has_given(truncated.session);
@@ -58,7 +60,7 @@ impl FollowHandler<'_> {
     /// The learner goes on with the packets behind TRUNC.
     pub fn finish_truncation(&mut self, cx: &mut Context<'_>) {
         if !cx.core.storage.failed {
-            self.following.keep_lineage(cx.core.zxids.proposed);
+            self.following.continue_from(cx.core.zxids.proposed);
             cx.steps.learner(|out| self.following.learner.on_truncated(cx.now.mono, out));
         }
     }

@@ -191,7 +191,8 @@ impl Membership {
         if self.views(settings).next.is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
-        if request.version != -1 && request.version != active.version {
+        let is_conditional = request.version != -1;
+        if is_conditional && request.version != active.version {
             return Err(ErrorCode::BadVersion);
         }
         let next = voting.election().named_view().changed_by(request).map_err(BadReconfig::Request).and_then(|next| {
@@ -320,7 +321,8 @@ fn is_disowned(in_tree: &View, settings: &EnsembleSettings) -> bool {
     is_handwritten && !has_common_server
 }
 
-/// The list in `/zookeeper/config`. Only a reconfig leaves the znode's version at -1; data from a `setData` is ignored.
+/// The list in `/zookeeper/config`. A reconfig and [`Membership::write_view_to_tree`] leave the znode's version at -1.
+/// Any other version comes from a `setData`, whose data is ignored.
 fn view_in_tree(core: &Core) -> Option<View> {
     let node = core.tree.get(path::CONFIG).filter(|node| node.znode().version() == -1)?;
     View::parse(str::from_utf8(node.data()?).ok()?).ok()

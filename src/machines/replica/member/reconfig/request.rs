@@ -1,5 +1,5 @@
 //! A client's `reconfig`, on the leader. If the new list has no quorum without its guests, the request is *parked*
-//! until they follow.
+//! until they follow. *Guests* are its voters on new hosts, which the members admit only when invited (`mod.rs`).
 
 use std::sync::Arc;
 
@@ -25,9 +25,9 @@ enum Outcome {
 
 impl LeadHandler<'_> {
     pub fn reconfigure(&mut self, submit: &Submit, request: &ReconfigRequest<'_>, cx: &mut Context<'_>) {
-        if let Outcome::LacksQuorum(next) = self.propose_reconfig(submit, request, cx)
-            && !self.invite(submit, next, cx)
-        {
+        let Outcome::LacksQuorum(next) = self.propose_reconfig(submit, request, cx) else { return };
+        let is_parked = self.invite(submit, next, cx);
+        if !is_parked {
             cx.core.refuse(submit, ErrorCode::NewConfigNoQuorum, cx.now);
         }
     }
@@ -50,10 +50,16 @@ impl LeadHandler<'_> {
             }
         };
         let prep = Prep { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
-        let txn = match (prep.reconfig(next.to_text()), self.leader.has_quorum_in(&next)) {
-            (Ok(_), false) => return Outcome::LacksQuorum(next),
-            (Err(_), false) => Err(ErrorCode::NewConfigNoQuorum),
-            (txn, true) => txn.and_then(|txn| core.admit(txn.clone()).map(|_| txn).ok_or(ErrorCode::MarshallingError)),
+        let has_quorum = self.leader.has_quorum_in(&next);
+        let txn = match prep.reconfig(next.to_text()) {
+            Ok(_) if !has_quorum => return Outcome::LacksQuorum(next),
+            // Apache reports the missing quorum first. But no guest is invited for a request that would fail anyway.
+            Err(_) if !has_quorum => Err(ErrorCode::NewConfigNoQuorum),
+            Err(code) => Err(code),
+            Ok(txn) => {
+                let is_admitted = core.admit(txn.clone()).is_some();
+                if is_admitted { Ok(txn) } else { Err(ErrorCode::MarshallingError) }
+            }
         };
         match txn {
             Ok(txn) => {
@@ -88,25 +94,27 @@ impl LeadHandler<'_> {
         let sessions = &cx.core.sessions.table;
         if !sessions.contains(submit.session) || sessions.is_closing(submit.session) {
             // A learner waits for one transaction for each request.
-            if submit.origin == Origin::ELSEWHERE {
+            let is_from_learner = submit.origin == Origin::ELSEWHERE;
+            if is_from_learner {
                 cx.core.refuse(&submit, ErrorCode::SessionExpired, cx.now);
             }
             return;
         }
-        // The list may have changed meanwhile, so the request is validated anew, also when it is too late to order it.
-        let code = match request::Request::decode(submit.op, Reader::new(&submit.body)) {
-            Ok(request::Request::Reconfig(request)) if is_epoch_ending => self
-                .ensemble
-                .membership
-                .requested_view(&submit, &request, &self.ensemble.voting, &self.ensemble.settings, cx)
-                .err(),
-            Ok(request::Request::Reconfig(request)) => match self.propose_reconfig(&submit, &request, cx) {
-                Outcome::Answered => return,
-                Outcome::LacksQuorum(_) => None,
-            },
-            _ => None,
+        let Ok(request::Request::Reconfig(request)) = request::Request::decode(submit.op, Reader::new(&submit.body))
+        else {
+            return cx.core.refuse(&submit, ErrorCode::NewConfigNoQuorum, cx.now);
         };
-        cx.core.refuse(&submit, code.unwrap_or(ErrorCode::NewConfigNoQuorum), cx.now);
+        if is_epoch_ending {
+            // It is too late to order the request. If it has become invalid meanwhile, its client gets that error.
+            let ensemble = &*self.ensemble;
+            let checked =
+                ensemble.membership.requested_view(&submit, &request, &ensemble.voting, &ensemble.settings, cx);
+            return cx.core.refuse(&submit, checked.err().unwrap_or(ErrorCode::NewConfigNoQuorum), cx.now);
+        }
+        match self.propose_reconfig(&submit, &request, cx) {
+            Outcome::Answered => {}
+            Outcome::LacksQuorum(_) => cx.core.refuse(&submit, ErrorCode::NewConfigNoQuorum, cx.now),
+        }
     }
 }
 
