@@ -270,11 +270,11 @@ impl Member {
     fn route_peer_news(&mut self, news: PeerNews<'_>, cx: &mut Context<'_>) {
         let now = cx.now.mono;
         match news {
-            PeerNews::Accepted { link, port, from } => route_accepted(self, link, port, from, cx),
-            PeerNews::Connected { link } => route_connected(self, link, cx),
-            PeerNews::Bytes { link, bytes } => route_bytes(self, link, bytes, cx),
-            PeerNews::Drained { link } => route_drained(self, link, cx),
-            PeerNews::Closed { link } => route_closed(self, link, cx),
+            PeerNews::Accepted { link, port, from } => self.route_accepted(link, port, from, cx),
+            PeerNews::Connected { link } => self.route_connected(link, cx),
+            PeerNews::Bytes { link, bytes } => self.route_bytes(link, bytes, cx),
+            PeerNews::Drained { link } => self.route_drained(link, cx),
+            PeerNews::Closed { link } => self.route_closed(link, cx),
             PeerNews::EpochWritten { file, epoch } => {
                 self.stalls.on_file_written();
                 self.data.on_epoch_written(file, Epoch(epoch), cx);
@@ -303,99 +303,100 @@ impl Member {
 }
 
 // News of a link goes to the machine that the link is for.
-
-fn route_accepted(member: &mut Member, link: LinkId, port: PeerPort, from: SocketAddr, cx: &mut Context<'_>) {
-    member.links.note_caller(link, from, cx.now.wall);
-    match port {
-        PeerPort::Election => {
-            member.links.set(link, LinkKind::Election);
-            member.ensemble.voting.on_accepted(link, from, cx);
-        }
-        PeerPort::Quorum => member.accept_learner(link, from.ip(), cx),
-        PeerPort::Observers => match member.role.master() {
-            Some(Master::OfObservers(master)) => {
-                member.links.set(link, LinkKind::Learner);
-                cx.steps.master(|out| master.on_link(link, from.ip(), cx.now.mono, out));
+impl Member {
+    fn route_accepted(&mut self, link: LinkId, port: PeerPort, from: SocketAddr, cx: &mut Context<'_>) {
+        self.links.note_caller(link, from, cx.now.wall);
+        match port {
+            PeerPort::Election => {
+                self.links.set(link, LinkKind::Election);
+                self.ensemble.voting.on_accepted(link, from, cx);
             }
-            _ => cx.out.peer.push(PeerEffect::Close { link }),
-        },
+            PeerPort::Quorum => self.accept_learner(link, from.ip(), cx),
+            PeerPort::Observers => match self.role.master() {
+                Some(Master::OfObservers(master)) => {
+                    self.links.set(link, LinkKind::Learner);
+                    cx.steps.master(|out| master.on_link(link, from.ip(), cx.now.mono, out));
+                }
+                _ => cx.out.peer.push(PeerEffect::Close { link }),
+            },
+        }
     }
-}
 
-fn route_connected(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
-    match member.links.get(link) {
-        Some(LinkKind::Election) => member.ensemble.voting.on_connected(link, cx),
-        Some(LinkKind::Leader) => {
-            if let Some(following) = member.role.following() {
-                cx.steps.learner(|out| following.learner.on_connected(cx.now.mono, out));
+    fn route_connected(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        match self.links.get(link) {
+            Some(LinkKind::Election) => self.ensemble.voting.on_connected(link, cx),
+            Some(LinkKind::Leader) => {
+                if let Some(following) = self.role.following() {
+                    cx.steps.learner(|out| following.learner.on_connected(cx.now.mono, out));
+                }
             }
+            Some(LinkKind::DialCheck) => {
+                self.dial_checks.on_connected(link, cx.now.mono);
+                self.close_link(link, cx.out);
+            }
+            Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
         }
-        Some(LinkKind::DialCheck) => {
-            member.dial_checks.on_connected(link, cx.now.mono);
-            member.close_link(link, cx.out);
-        }
-        Some(LinkKind::Learner | LinkKind::Early { .. }) | None => {} // Closed by this server meanwhile.
     }
-}
 
-#[inline]
-fn route_bytes(member: &mut Member, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
-    match member.links.get(link) {
-        Some(LinkKind::Election) => member.ensemble.voting.on_bytes(link, bytes, cx),
-        Some(LinkKind::Learner) => {
-            if let Some(mut master) = member.role.master() {
-                master.on_bytes(link, bytes, &mut member.clients, cx);
+    #[inline]
+    fn route_bytes(&mut self, link: LinkId, bytes: &[u8], cx: &mut Context<'_>) {
+        match self.links.get(link) {
+            Some(LinkKind::Election) => self.ensemble.voting.on_bytes(link, bytes, cx),
+            Some(LinkKind::Learner) => {
+                if let Some(mut master) = self.role.master() {
+                    master.on_bytes(link, bytes, &mut self.clients, cx);
+                }
             }
-        }
-        Some(LinkKind::Leader) => {
-            if let Some(mut handler) = member.follow_handler() {
-                handler.on_bytes(bytes, cx);
+            Some(LinkKind::Leader) => {
+                if let Some(mut handler) = self.follow_handler() {
+                    handler.on_bytes(bytes, cx);
+                }
             }
-        }
-        Some(LinkKind::Early { .. }) => {
-            let has_room = member.links.buffer_early(link, bytes);
-            if !has_room {
-                member.close_link(link, cx.out);
+            Some(LinkKind::Early { .. }) => {
+                let has_room = self.links.buffer_early(link, bytes);
+                if !has_room {
+                    self.close_link(link, cx.out);
+                }
             }
+            Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
         }
-        Some(LinkKind::DialCheck) | None => {} // Closed by this server meanwhile.
     }
-}
 
-fn route_drained(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
-    match member.links.get(link) {
-        Some(LinkKind::Learner) => {
-            if let Some(learners) = member.role.learners() {
-                cx.steps.master(|out| learners.on_drained(link, cx.now.mono, out));
+    fn route_drained(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        match self.links.get(link) {
+            Some(LinkKind::Learner) => {
+                if let Some(learners) = self.role.learners() {
+                    cx.steps.master(|out| learners.on_drained(link, cx.now.mono, out));
+                }
             }
-        }
-        Some(LinkKind::Leader) => {
-            if let Some(following) = member.role.following() {
-                following.connection.on_drained(cx.out);
+            Some(LinkKind::Leader) => {
+                if let Some(following) = self.role.following() {
+                    following.connection.on_drained(cx.out);
+                }
             }
+            _ => {}
         }
-        _ => {}
     }
-}
 
-fn route_closed(member: &mut Member, link: LinkId, cx: &mut Context<'_>) {
-    match member.links.remove(link) {
-        Some(LinkKind::Election) => member.ensemble.voting.on_closed(link, cx),
-        Some(LinkKind::Learner) => {
-            member.learner_sync.forget_stretch(link, cx.out);
-            if let Some(learners) = member.role.learners() {
-                learners.on_gone(link);
+    fn route_closed(&mut self, link: LinkId, cx: &mut Context<'_>) {
+        match self.links.remove(link) {
+            Some(LinkKind::Election) => self.ensemble.voting.on_closed(link, cx),
+            Some(LinkKind::Learner) => {
+                self.learner_sync.forget_stretch(link, cx.out);
+                if let Some(learners) = self.role.learners() {
+                    learners.on_gone(link);
+                }
             }
-        }
-        Some(LinkKind::Leader) => {
-            if let Some(mut handler) = member.liveness_handler()
-                && let Err(departure) = handler.on_link_closed(cx.now.mono)
-            {
-                member.leave_role(departure, cx);
+            Some(LinkKind::Leader) => {
+                if let Some(mut handler) = self.liveness_handler()
+                    && let Err(departure) = handler.on_link_closed(cx.now.mono)
+                {
+                    self.leave_role(departure, cx);
+                }
             }
+            Some(LinkKind::DialCheck) => self.dial_checks.on_failed(link),
+            Some(LinkKind::Early { .. }) | None => {}
         }
-        Some(LinkKind::DialCheck) => member.dial_checks.on_failed(link),
-        Some(LinkKind::Early { .. }) | None => {}
     }
 }
 
