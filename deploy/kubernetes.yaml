@@ -11,9 +11,9 @@ metadata:
 spec:
   podSelector:
     matchLabels:
-      app.kubernetes.io/component: zookeeper
       app.kubernetes.io/instance: zookeeper
       app.kubernetes.io/name: zookeeper
+    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [zookeeper, scaling, secrets, test, backup, backups]}]
   policyTypes: [Ingress, Egress]
   ingress:
     # Members and the jobs that scale them reach every port.
@@ -150,6 +150,17 @@ spec:
       securityContext:
         fsGroup: 1001
         fsGroupChangePolicy: OnRootMismatch
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+          - podAffinityTerm:
+              labelSelector:
+                matchLabels:
+                  app.kubernetes.io/component: zookeeper
+                  app.kubernetes.io/instance: zookeeper
+                  app.kubernetes.io/name: zookeeper
+              topologyKey: kubernetes.io/hostname
+            weight: 100
       terminationGracePeriodSeconds: 70
       containers:
         - name: zookeeper
@@ -232,17 +243,7 @@ spec:
             timeoutSeconds: 2
           volumeMounts:
             - {name: data, mountPath: "/bitnami/zookeeper"}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - podAffinityTerm:
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/component: zookeeper
-                  app.kubernetes.io/instance: zookeeper
-                  app.kubernetes.io/name: zookeeper
-              topologyKey: kubernetes.io/hostname
-            weight: 100
+      
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

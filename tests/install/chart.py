@@ -151,8 +151,9 @@ def jobs_log_in_as_the_client_where_sasl_is_required():
     app, sasl = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app", "settings.sessionRequireClientSASLAuth=true"
     x509 = "jvmFlags=-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=x509"
     grow, shrink = {"grow": (None, "sasl", "app")}, {"shrink": ("pre-upgrade", "sasl", "app")}
-    same((jobs(f"{app},{sasl}"), grow | shrink), (jobs(f"{app},{x509}"), {}), (jobs(sasl), {}),
-         (jobs(f"{sasl},scaling.from=5"), {"shrink": ("pre-upgrade", None, None)}))
+    anonymous = {"shrink": ("pre-upgrade", None, None)}
+    same((jobs(f"{app},{sasl}"), grow | shrink | {"members": grow["grow"]}), (jobs(f"{app},{x509}"), shrink), (jobs(sasl), anonymous),
+         (jobs(f"{sasl},scaling.from=5"), anonymous))
     for values, wanted in {sasl: shrink, "": {"shrink": ("pre-upgrade", None, "super")}}.items():
         running = rendered(f"--set=replicaCount=5,{app},{values}")
         with cluster_with(running["StatefulSet"], running["ConfigMap-members"]) as flags:
@@ -160,6 +161,63 @@ def jobs_log_in_as_the_client_where_sasl_is_required():
     for kind, key, true in ("ConfigMap", "extraEnvVarsCM", "true"), ("Secret", "extraEnvVarsSecret", base64.b64encode(b"true").decode()):
         with cluster_with({"apiVersion": "v1", "kind": kind, "metadata": {"name": "mine"}, "data": {"ZOO_CFG_sessionRequireClientSASLAuth": true}}) as flags:
             same((jobs(f"{app},{key}=mine", *flags), grow))
+
+
+def hooks(objects, event):
+    return [name for name, it in objects.items() if event in it["metadata"].get("annotations", {}).get("helm.sh/hook", "")]
+
+
+def only_a_change_of_members_waits_for_them():
+    with cluster_with() as flags:
+        first = rendered(*flags, "--set=replicaCount=3")
+    same((hooks(first, "install"), []), (hooks(first, "rollback"), ["Job-check", "Job-count", "Job-members"]))
+    with cluster_with(first["Secret-super"]) as flags:
+        same((hooks(rendered(*flags), "install"), ["Job-members"]))
+    with cluster_with(first["StatefulSet"], first["ConfigMap-members"]) as flags:
+        for count, more in {3: [], 5: ["Job-members"], 1: ["Job-shrink", "Job-members"]}.items():
+            same((hooks(rendered(*flags, f"--set=replicaCount={count}"), "upgrade"), ["Job-check", *more]))
+
+
+def selects(selector, pod):
+    labels = pod["metadata"]["labels"]
+    return (selector["matchLabels"].items() <= labels.items()
+            and all(labels[it["key"]] in it["values"] for it in selector.get("matchExpressions", [])))
+
+
+def is_allowed(objects, pod, direction, peer, port):
+    """In a namespace that denies all traffic by default. `peer` is None for an address outside the release."""
+    policies = [it["spec"] for it in objects.values() if it["kind"] == "NetworkPolicy" and selects(it["spec"]["podSelector"], pod)]
+    for rule in (rule for policy in policies for rule in policy.get(direction, [])):
+        peers = rule.get("to") or rule.get("from")
+        has_port = "ports" not in rule or port in [it["port"] for it in rule["ports"]]
+        if has_port and (not peers or (peer and any(selects(it["podSelector"], peer) for it in peers))):
+            return True
+    return False
+
+
+def a_job_runs_wherever_a_member_can():
+    objects = rendered("--set=replicaCount=3,backup.schedule=@daily,podLabels.team=a,nodeSelector.pool=b,tolerations[0].key=c,image.pullSecrets={d}",
+                       "--set=podAntiAffinityPreset=hard,nodeAffinityPreset.type=hard,nodeAffinityPreset.key=zone,nodeAffinityPreset.values={e}",
+                       "--set=networkPolicy.allowExternal=false,networkPolicy.allowExternalEgress=false")
+    server = objects["StatefulSet"]["spec"]["template"]
+    owners = {name: it["spec"].get("jobTemplate", it) for name, it in objects.items() if it["kind"] in ("Job", "CronJob", "Deployment")}
+    same((len(owners), 8))
+    for name, owner in owners.items():
+        pod = owner["spec"]["template"]
+        same(*((pod["spec"][key], server["spec"][key]) for key in ("nodeSelector", "tolerations", "imagePullSecrets", "securityContext")),
+             (pod["metadata"]["labels"]["team"], "a"), (pod["spec"]["affinity"]["nodeAffinity"], server["spec"]["affinity"]["nodeAffinity"]),
+             ("podAntiAffinity" in pod["spec"]["affinity"], False), (is_allowed(objects, pod, "egress", None, 6443), "secrets" in name))
+        expect(is_allowed(objects, pod, "egress", None, 53), f"{name} has no DNS")
+        for port in 2181, 8080:
+            expect(is_allowed(objects, pod, "egress", server, port) and is_allowed(objects, server, "ingress", pod, port), f"{name}: {port} is closed")
+
+
+def rendered_jobs_run_again_and_keep_the_log_of_a_failure():
+    jobs = {name.split("-")[1]: it for name, it in rendered("--set=replicaCount=3").items() if it["kind"] == "Job"}
+    same(({name: it["metadata"]["annotations"].get("argocd.argoproj.io/hook") for name, it in jobs.items()},
+          {"check": "PreSync", "shrink": "PreSync", "grow": "Sync", "secrets": "Sync", "members": "Skip", "test": None}))
+    vanishing = {name: it["spec"]["backoffLimit"] for name, it in jobs.items() if it["spec"].get("ttlSecondsAfterFinished", 86400) < 86400}
+    same((vanishing, dict.fromkeys(["members", "secrets"], 2**31 - 1)))
 
 
 def what_cannot_work_is_refused():
@@ -226,4 +284,5 @@ def checks():
     yield from named(old_names_count, new_names_count, a_session_secret_is_mounted, only_a_new_ensemble_gets_a_session_secret,
                      scaling_restarts_no_pod, stops_outlast_the_dns_cache, what_cannot_work_is_refused, rendering_twice_gives_the_same,
                      what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
-                     no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count)
+                     no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count,
+                     only_a_change_of_members_waits_for_them, a_job_runs_wherever_a_member_can, rendered_jobs_run_again_and_keep_the_log_of_a_failure)

@@ -156,8 +156,10 @@ def a_release_that_requires_sasl_is_upgraded_and_scales(version=released.LAST):
     shell(f"{CHANGE} --set settings.superUser=app")
     shell(f"{CHANGE} --set replicaCount=5")
     voters(5)
-    expect("RK1508" in shell("helm rollback zk", fails=True), "a rollback has left voters without pods")
     shell("helm rollback zk --wait")
+    voters(3)
+    shell("helm rollback zk --wait --wait-for-jobs")
+    voters(5)
     shell(f"{CHANGE} --set replicaCount=3")
     voters(3)
     shell("helm test zk")
@@ -170,7 +172,7 @@ def no_rollback_past_a_required_login_loses_the_quorum():
     voters(3)
     shell(f"{CHANGE} --set replicaCount=2,{SASL}")
     voters(2)
-    expect("RK1508" in shell("helm rollback zk 1", fails=True), "a rollback has left a voter without a pod")
+    expect("login is refused" in shell("helm rollback zk 1", fails=True), "a rollback has left a voter without a pod")
     voters(2)
 
 
@@ -230,11 +232,20 @@ def manifests_keep_their_secrets_and_scale():
                   "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app")
         shell(f"helm template zk deploy/chart --set replicaCount={count},{values} | kubectl apply -f-; {ROLLED}")
         voters(count)
+        until("the Job to vanish", lambda: "-members-" not in shell("sleep 1; kubectl get jobs"), 200)
         return secrets()
 
     first = apply(3)
     expect("[zookeeper]" in in_pod("zkCli.sh ls /"), "clientUser is not logged in")
-    expect(all(apply(count) == first for count in (3, 5, 3, 1)), "a Secret has changed")
+    expect(all(apply(count) == first for count in (3, 5, 3, 5, 3, 1)), "a Secret has changed")
+
+
+def manifests_install_with_a_required_login_that_they_cannot_see():
+    clear()
+    shell("kubectl create configmap required --from-literal ZOO_CFG_sessionRequireClientSASLAuth=true")
+    values = "replicaCount=3,extraEnvVarsCM=required,auth.client.enabled=true,auth.client.serverUsers=app"
+    shell(f"helm template zk deploy/chart --skip-tests --set {values} | kubectl apply -f-; {ROLLED}")
+    until("all Jobs to succeed", lambda: all(" Complete " in line for line in shell("sleep 1; kubectl get jobs --no-headers").splitlines()), 200)
 
 
 def none_is_lost_in_ten_rollouts_and_ten_evictions():
@@ -269,7 +280,7 @@ STORIES = {
     "logins": [a_release_that_requires_sasl_is_upgraded_and_scales],
     "older logins": [release_0_3_that_requires_sasl_is_upgraded_and_scales, a_static_ensemble_grows],
     "rollbacks": [no_voter_is_left_without_a_pod, no_rollback_past_a_required_login_loses_the_quorum],
-    "rendered": [manifests_keep_their_secrets_and_scale],
+    "rendered": [manifests_keep_their_secrets_and_scale, manifests_install_with_a_required_login_that_they_cannot_see],
     "locks": [none_is_lost_in_ten_rollouts_and_ten_evictions],
 }
 

@@ -66,6 +66,7 @@ automountServiceAccountToken: {{ $v.automountServiceAccountToken }}
 enableServiceLinks: {{ $v.enableServiceLinks }}
 {{ include "ringkeeper.security" (list . $v.podSecurityContext) }}
 {{- $given := pick $v "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "hostAliases" "dnsPolicy" "dnsConfig" -}}
+{{- $_ := set $given "affinity" ($v.affinity | default (include "ringkeeper.affinity" $v | fromYaml)) -}}
 {{- include "ringkeeper.given" (list . (set $given "imagePullSecrets" $secrets)) }}
 {{- end -}}
 
@@ -119,6 +120,14 @@ enableServiceLinks: {{ $v.enableServiceLinks }}
 {{- include (ternary "ringkeeper.asSuper" "ringkeeper.asClient" (not (empty .Values.derived.scalesAsSuper))) . -}}
 {{- end -}}
 
+{{/* (the variables of a login): the same for a hook, whose Secret may not exist yet. */}}
+{{- define "ringkeeper.optionalLogin" -}}
+{{- with . -}}
+{{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (merge (dict "optional" true) (last .).valueFrom.secretKeyRef)) -}}
+{{- concat (initial .) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) | toYaml -}}
+{{- end -}}
+{{- end -}}
+
 {{/*
 (context, {component, steps, atOnce, pod}): a pod's template. A step has the `words` after `ringkeeper`, and further fields of its container.
 Init containers run one after the other.
@@ -133,29 +142,47 @@ Init containers run one after the other.
 {{- $pod := dict "restartPolicy" "Never" "containers" (list (last $containers)) -}}
 {{- if $own.atOnce }}{{ $_ := set $pod "containers" $containers -}}
 {{- else if initial $containers }}{{ $_ := set $pod "initContainers" (initial $containers) }}{{ end -}}
+{{- /* The rules that keep members apart would leave no node for a Job. A mesh's sidecar would keep it from ending. */ -}}
+{{- $shared := include "ringkeeper.pod" $top | fromYaml -}}
+{{- with ($shared.affinity).nodeAffinity }}{{ $_ := set $pod "affinity" (dict "nodeAffinity" .) }}{{ end -}}
+{{- $labels := deepCopy ($top.Values.podLabels | default dict) -}}
+{{- if eq (toString (get $labels "sidecar.istio.io/inject")) "true" }}{{ $labels = omit $labels "sidecar.istio.io/inject" }}{{ end -}}
+{{- $marks := dict "component" $own.component "labels" $labels "annotations" $top.Values.scaling.podAnnotations -}}
 metadata:
-  {{- include "ringkeeper.marks" (list $top (dict "component" $own.component "annotations" $top.Values.scaling.podAnnotations)) | trim | nindent 2 }}
-spec: {{- mergeOverwrite (include "ringkeeper.pod" $top | fromYaml) $pod ($own.pod | default dict) | toYaml | nindent 2 }}
+  {{- include "ringkeeper.marks" (list $top $marks) | trim | nindent 2 }}
+spec: {{- mergeOverwrite (omit $shared "affinity") $pod (deepCopy ($own.pod | default dict)) | toYaml | nindent 2 }}
 {{- end -}}
 
-{{/* (context, the same with {name, retries, hook}). A Job cannot be changed, so each has another name, unless Helm replaces it as a hook. */}}
+{{/*
+(context, the same with {name, retries, hook, argoHook, vanishesAfter}). A Job cannot be changed, so each has another name, unless Helm replaces it as a hook.
+In rendered manifests that name can come again, and a finished Job does not run again. So there a Job is a hook of Argo CD, or vanishes some seconds
+after its success. One that vanishes is tried for ever, so that the log of a failure stays.
+*/}}
 {{- define "ringkeeper.job" -}}
-{{- $top := first . }}{{ $d := $top.Values.derived }}{{ $own := last . }}{{ $template := include "ringkeeper.commands" . -}}
-{{- $name := print (trunc 46 $d.name) "-" $own.name }}{{ $annotations := dict -}}
-{{- if not (and $own.hook $d.asksCluster) }}{{ $name = print $name "-" (print $top.Release.Revision " " $d.count $template | sha256sum | trunc 8) }}{{ end -}}
-{{- with $own.hook -}}
-  {{- $annotations = dict "helm.sh/hook" . "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+{{- $top := first . }}{{ $d := $top.Values.derived }}{{ $own := deepCopy (last .) }}{{ $annotations := dict }}{{ $lifetime := 0 -}}
+{{- if $own.hook -}}
+  {{- $annotations = dict "helm.sh/hook" $own.hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" "helm.sh/hook-output-log-policy" "hook-failed" -}}
   {{- $_ := set $annotations "helm.sh/hook-weight" (ternary "-1" "0" (eq $own.name "check")) -}}
+  {{- $lifetime = 86400 -}}
 {{- end -}}
+{{- if not $d.asksCluster -}}
+  {{- with $own.argoHook -}}
+    {{- $_ := merge $annotations (dict "argocd.argoproj.io/hook" . "argocd.argoproj.io/hook-delete-policy" "BeforeHookCreation,HookSucceeded") -}}
+  {{- end -}}
+  {{- with $own.vanishesAfter -}}
+    {{- $lifetime = . }}{{ $_ := mergeOverwrite $own (dict "retries" 2147483647 "pod" (dict "restartPolicy" "OnFailure")) -}}
+  {{- end -}}
+{{- end -}}
+{{- $template := include "ringkeeper.commands" (list $top $own) }}{{ $name := print (trunc 46 $d.name) "-" $own.name -}}
+{{- if not (and $own.hook $d.asksCluster) }}{{ $name = print $name "-" (print $top.Release.Revision " " $d.count $template | sha256sum | trunc 8) }}{{ end -}}
 ---
 apiVersion: batch/v1
 kind: Job
 {{ include "ringkeeper.metadata" (list $top (dict "name" $name "component" $own.component "annotations" $annotations)) }}
 spec:
   backoffLimit: {{ $own.retries }}
-  {{- if $own.hook }}
-  {{- /* `kubectl apply` runs a hook again only if the last run is gone. */}}
-  ttlSecondsAfterFinished: {{ ternary 86400 10 $d.asksCluster }}
+  {{- with $lifetime }}
+  ttlSecondsAfterFinished: {{ . }}
   {{- end }}
   template: {{- $template | nindent 4 }}
 {{- end -}}

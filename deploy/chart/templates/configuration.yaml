@@ -14,10 +14,6 @@ data:
   # A Job that is tried again must take the newest list.
   lines: {{ include "ringkeeper.lines" . | quote }}
   {{- end }}
-  {{- if and $d.reconfig (not $d.scalesAsSuper) }}
-  # The hooks of a revision without the required login cannot remove members, so a rollback to one must keep this count.
-  fixedCount: {{ $d.count }}-members
-  {{- end }}
   {{- if $v.diagnosticMode.enabled }}
   # Waiting pods serve once this key is gone. Otherwise the first replaced pod would find no quorum, and stop the rollout.
   diagnostic: "true"

@@ -27,7 +27,8 @@ kind: NetworkPolicy
 {{ include "ringkeeper.metadata" (list $ dict) }}
 spec:
   podSelector:
-    matchLabels: {{- toYaml $d.selector | nindent 6 }}
+    matchLabels: {{- toYaml $d.release | nindent 6 }}
+    matchExpressions: [{key: app.kubernetes.io/component, operator: In, values: [zookeeper, scaling, secrets, test, backup, backups]}]
   policyTypes: [Ingress, Egress]
   ingress:
     # Members and the jobs that scale them reach every port.

@@ -2,19 +2,19 @@
 {{- $ownList := or $v.zooServers $v.configuration $v.existingConfigmap }}
 {{- /* The chart's account may not exist when a hook runs, as before Argo CD's first installation. */}}
 {{- $pod := ternary (dict "serviceAccountName" "default") (dict) $v.serviceAccount.create }}
-{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList)) }}
+{{- $members := print $d.name "-members" }}
+{{- $isImage04 := regexMatch `^v?0\.4($|[^0-9])` (toString $v.image.tag) }}
+{{- $shrinksBack := and $d.serves $d.reconfig (not $d.isOldImage) (or $d.scalesAsSuper (not $isImage04)) }}
+{{- if and $d.asksCluster $d.count (not (or $d.isOldImage $ownList $shrinksBack)) }}
 {{- /* A rollback renders no check. This hook refuses one that needs a change of members which this revision cannot make. */}}
-{{- $counts := list (printf "%d-members" $d.count) }}{{ $keys := dict "RUNNING_LINKS" "fixedCount" }}{{ $variables := list }}
-{{- if not (and $d.serves $d.scalesAsSuper) }}
-  {{- $counts = list (printf "%d-members/scaling-%v" $d.count $d.reconfig) }}{{ $keys = dict "count" "count" "reconfig" "reconfig" }}
-  {{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
-    {{- $counts = append $counts (printf "%d-members/scaling-%v" $d.count (not $d.reconfig)) }}
-    {{- if and $d.serves (not $d.reconfig) }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
-  {{- end }}
-  {{- $variables = list (dict "name" "RUNNING_LINKS" "value" "$(count)-members/scaling-$(reconfig)") }}
+{{- $counts := list (printf "%d-members/scaling-%v" $d.count $d.reconfig) }}
+{{- if or $d.reconfig $d.isLoneMember (gt (int $d.count) 1) }}
+  {{- $counts = append $counts (printf "%d-members/scaling-%v" $d.count (not $d.reconfig)) }}
+  {{- if and $d.serves (not $d.reconfig) }}{{ range list -1 1 }}{{ $counts = append $counts (printf "%d-members/scaling-false" (add $d.count .)) }}{{ end }}{{ end }}
 {{- end }}
-{{- range $name, $key := $keys }}
-  {{- $variables = prepend $variables (dict "name" $name "valueFrom" (dict "configMapKeyRef" (dict "name" (print $d.name "-members") "key" $key "optional" true))) }}
+{{- $variables := list (dict "name" "RUNNING_LINKS" "value" "$(count)-members/scaling-$(reconfig)") }}
+{{- range list "count" "reconfig" }}
+  {{- $variables = prepend $variables (dict "name" . "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" . "optional" true))) }}
 {{- end }}
 {{- $steps := list (dict "name" "count" "words" (concat (list "container" "check") $counts) "env" $variables) }}
 {{ include "ringkeeper.job" (list $ (dict "name" "count" "component" "scaling" "retries" 0 "steps" $steps "pod" $pod "hook" "pre-rollback")) }}
@@ -25,7 +25,7 @@
 {{- $server := dict "name" "RINGKEEPER_SERVER" "value" (printf "%s-0.%s:%v,%s" $d.name $d.domain $v.containerPorts.client $service) }}
 {{- $user := include "ringkeeper.login" . | fromYamlArray }}{{ $login := prepend $user $server }}{{ $canLogIn := and $user $d.login }}
 {{- $member := list "member" "--timeout" (toString $v.scaling.timeoutSeconds) }}{{ $lines := include "ringkeeper.lines" . }}
-{{- $members := print $d.name "-members" }}{{ $checks := list }}{{ $before := list }}{{ $after := list }}
+{{- $checks := list }}{{ $before := list }}{{ $beforeRollback := list }}{{ $after := list }}
 
 {{- if not $d.isOldImage }}
   {{- /* The new image reads the new settings. Their Secrets may not exist yet, so what depends on logins is left out. */}}
@@ -50,33 +50,47 @@
     {{- $after = append $after (dict "name" (print "add-" $at) "words" (concat $member (list "add" $line)) "env" $login) }}
   {{- end }}
 {{- else if $d.reconfig }}
-  {{- /* Members leave before their pods go. An ensemble that is down must not block the upgrade that mends it. */}}
-  {{- $words := concat $member (list "set" "--remove-only" $lines) (ternary (list) (list "--if-serving") (gt $d.from $d.count)) }}
-  {{- $oldUser := ternary (include "ringkeeper.asSuper" . | fromYamlArray) $user (eq $d.liveLogin "digest") }}{{ $variables := list $server }}
-  {{- with $oldUser }}
-    {{- $password := dict "name" "PASSWORD" "valueFrom" (dict "secretKeyRef" (merge (dict "optional" true) (last .).valueFrom.secretKeyRef)) }}
-    {{- $variables = concat $variables (initial .) (list $password (dict "name" "RINGKEEPER_PASSWORD" "value" "$(PASSWORD)")) }}
+  {{- $admins := list }}
+  {{- range until (int $d.count) }}{{ $admins = append $admins (printf "%s-%d.%s:%v" $d.name . $d.domain $v.containerPorts.adminServer) }}{{ end }}
+  {{- $set := concat $member (list "set") (ternary (list) (list (print "--verify-at=" (join "," $admins))) $isImage04) }}
+  {{- /* Members leave before their pods go. If no pod goes, the hook asks nobody: an ensemble that is down must not block its repair. */}}
+  {{- $remove := concat $set (list "--remove-only" $lines) }}
+  {{- $removeIfDue := append $remove (ternary "--if-serving" "--running-pods=$(PODS)" $isImage04) }}
+  {{- $common := list $server (dict "name" "PODS" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "count" "optional" true))) }}
+  {{- $oldUser := ternary (include "ringkeeper.asSuper" . | fromYamlArray) $user (eq $d.liveLogin "digest") }}
+  {{- if or (gt $d.from $d.count) (not $d.asksCluster) }}
+    {{- $variables := concat $common (include "ringkeeper.optionalLogin" $oldUser | fromYamlArray) }}
+    {{- $before = list (dict "name" "remove" "words" (ternary $remove $removeIfDue (gt $d.from $d.count)) "env" $variables) }}
   {{- end }}
-  {{- /* Another user may lack the permission, which must not stop an upgrade that is known to remove no pod. */}}
-  {{- if or $d.scalesAsSuper (gt $d.from $d.count) (and $canLogIn (not $d.from) (not $d.asksCluster)) }}
-    {{- $before = list (dict "name" "remove" "words" $words "env" $variables) }}
+  {{- if and $d.asksCluster $shrinksBack }}
+    {{- $beforeRollback = list (dict "name" "remove" "words" $removeIfDue "env" (concat $common (include "ringkeeper.optionalLogin" $user | fromYamlArray))) }}
   {{- end }}
-  {{- $variables = append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
-  {{- $after = list (dict "name" "set" "words" (concat $member (list "set" "$(LINES)")) "env" $variables) }}
+  {{- $variables := append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
+  {{- $after = list (dict "name" "set" "words" (append $set "$(LINES)") "env" $variables) }}
 {{- end }}
 
-{{- range $name, $steps := dict "check" $checks "shrink" $before }}{{ with $steps }}
-{{- $hook := ternary "pre-upgrade" "pre-upgrade,pre-rollback" (and (eq $name "shrink") (not $d.scalesAsSuper)) }}
-{{ include "ringkeeper.job" (list $ (dict "name" $name "component" "scaling" "retries" 0 "steps" . "pod" $pod "hook" $hook)) }}
+{{- range list
+  (dict "name" "check" "steps" $checks "hook" "pre-upgrade,pre-rollback")
+  (dict "name" "shrink" "steps" $before "hook" "pre-upgrade")
+  (dict "name" "count" "steps" $beforeRollback "hook" "pre-rollback") }}{{ if .steps }}
+{{ include "ringkeeper.job" (list $ (merge . (dict "component" "scaling" "retries" 0 "pod" $pod "argoHook" "PreSync"))) }}
 {{- end }}{{ end }}
-{{- with $after }}
-{{- $job := dict "component" "scaling" "retries" 6 "steps" . }}
+
+{{- if and $after $canLogIn }}
+{{- $job := dict "component" "scaling" "retries" 6 "steps" $after }}
 {{- /* A new pod is not ready before it is a member, and `--wait` runs no hook before all pods are ready. */}}
-{{- if and $canLogIn (gt (int $d.count) 1) }}
-{{ include "ringkeeper.job" (list $ (merge (dict "name" "grow") $job)) }}
+{{- if gt (int $d.count) 1 }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "grow" "argoHook" "Sync") $job)) }}
 {{- end }}
-{{- if $d.scalesAsSuper }}
-{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "hook" "post-install,post-upgrade,post-rollback") $job)) }}
+{{- if not $d.asksCluster }}
+{{- /* For `kubectl apply`. So short a life could stall a sync of Argo CD. */}}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "argoHook" "Skip" "vanishesAfter" 10) $job)) }}
+{{- else if $d.scalesAsSuper }}
+{{- /* Helm waits for the members only where they may change. The Secret stays with the volumes of an earlier installation. */}}
+{{- $hooks := list "post-rollback" }}
+{{- if ne (int $d.from) (int $d.count) }}{{ $hooks = append $hooks "post-upgrade" }}{{ end }}
+{{- if lookup "v1" "Secret" $d.namespace (print $d.name (ternary "-session" "-super" (not (empty $v.scaling.existingSecret)))) }}{{ $hooks = append $hooks "post-install" }}{{ end }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "hook" (join "," $hooks)) $job)) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -39,5 +39,16 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $account }}}
 subjects: [{kind: ServiceAccount, name: {{ $account }}, namespace: {{ quote $d.namespace }}}]
 {{- $steps := list (dict "name" "fill" "words" (list "container" "secrets" (toJson $recipes))) }}
 {{- $pod := dict "serviceAccountName" $account "automountServiceAccountToken" true }}
-{{ include "ringkeeper.job" (list . (dict "name" "secrets" "component" "secrets" "retries" 6 "steps" $steps "pod" $pod)) }}
+{{ include "ringkeeper.job" (list . (dict "name" "secrets" "component" "secrets" "retries" 6 "steps" $steps "pod" $pod "argoHook" "Sync" "vanishesAfter" 60)) }}
+{{- if and $v.networkPolicy.enabled (not $v.networkPolicy.allowExternalEgress) }}
+---
+# No selector matches the API server, and its address and port differ between clusters.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+{{ $metadata }}
+spec:
+  podSelector: {matchLabels: {{ merge (dict "app.kubernetes.io/component" "secrets") $d.release | toJson }}}
+  policyTypes: [Egress]
+  egress: [{}]
+{{- end }}
 {{- end }}

@@ -77,8 +77,7 @@ spec:
             {{- with $v.extraVolumeMounts }}{{ include "ringkeeper.render" (list $ .) | nindent 12 }}{{ end }}
         {{- with $v.sidecars }}{{ include "ringkeeper.render" (list $ .) | nindent 8 }}{{ end }}
       {{- $given = pick $v "initContainers" "topologySpreadConstraints" }}
-      {{- $_ := set $given "affinity" ($v.affinity | default (include "ringkeeper.affinity" $v | fromYaml)) }}
-      {{- $_ = set $given "volumes" (concat $volumes ($extra.extraVolumes | default list)) }}
+      {{- $_ := set $given "volumes" (concat $volumes ($extra.extraVolumes | default list)) }}
       {{- include "ringkeeper.given" (list . $given) | trim | nindent 6 }}
   {{- with $claimed }}
   volumeClaimTemplates:

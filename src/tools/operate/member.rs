@@ -1,5 +1,7 @@
 //! `ringkeeper member` and `ringkeeper ok-to-stop`.
 
+mod set;
+
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -64,17 +66,7 @@ enum Verb {
         line: Member,
     },
     /// Remove and add members, one at a time, until the ensemble has exactly these.
-    Set {
-        /// The server.N lines, as for `add`; one argument may hold several, separated by blanks.
-        #[arg(required = true, value_delimiter = ' ', value_parser = parse_line)]
-        lines: Vec<Member>,
-        /// Remove the other members, and add none.
-        #[arg(long)]
-        remove_only: bool,
-        /// Succeed without a change if the ensemble does not serve.
-        #[arg(long)]
-        if_serving: bool,
-    },
+    Set(set::SetArgs),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -175,13 +167,7 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
                 .then_some(())
                 .ok_or_else(|| cannot_ask(format!("server {} is not in step", listed(absent))));
         }
-        Verb::Set { lines, remove_only, if_serving } => {
-            if let Some(Err(error)) = if_serving.then(|| ensemble.call(None)) {
-                println!("{UNCHANGED}: {error}");
-                return Ok(());
-            }
-            return set(&lines, remove_only, args, &mut ensemble);
-        }
+        Verb::Set(wanted) => return set::run(&wanted, args, &mut ensemble),
         Verb::Add { line } => (Some(line), None, false),
         Verb::Remove { id, force } => (None, Some(ServerId(id)), force),
         Verb::Replace { id, line } if id == line.id.0 => {
@@ -198,31 +184,6 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
     listing::print(&roll, &ensemble, Form::Table);
     wanted.joining.iter().for_each(|new| mention_absent(&roll, new));
     leaving.iter().for_each(|id| println!("Server {id} is not a member. Stop it, if it still runs."));
-    Ok(())
-}
-
-/// Members leave first, the absent ones before the others: no step then needs a larger quorum than the one before.
-fn set(lines: &[Member], remove_only: bool, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Result<(), String> {
-    let mut roll = first_roll(ensemble, &mut Deadline::at_most(args.timeout))?;
-    let mut leaving =
-        Vec::from_iter(roll.view.members.keys().copied().filter(|id| lines.iter().all(|it| it.id != *id)));
-    let mut staying = roll.view.clone();
-    staying.members.retain(|id, _| !leaving.contains(id));
-    if staying.voters().next().is_none() {
-        return Err(format!("refused: none of these servers is a voter yet; add one first. {UNCHANGED} [RK6031]"));
-    }
-    leaving.sort_by_key(|id| (roll.is_in_step(*id), roll.mode(*id) == Some("leader")));
-    for id in leaving {
-        roll = change(&Change { joining: None, leaving: Some(id) }, false, ensemble, Deadline::at_most(args.timeout))?;
-    }
-    for line in lines.iter().filter(|_| !remove_only) {
-        let is_listed = |it: &Member| it.observer == line.observer && it.addresses == line.addresses;
-        if !roll.view.members.get(&line.id).is_some_and(is_listed) {
-            let joining = Some(check_client_port(line.clone(), args, &roll.view, ensemble)?);
-            roll = change(&Change { joining, leaving: None }, false, ensemble, Deadline::at_most(args.timeout))?;
-        }
-    }
-    listing::print(&roll, ensemble, Form::Table);
     Ok(())
 }
 

@@ -1,0 +1,132 @@
+//! `ringkeeper member set`. It succeeds only on an answer: a server that cannot be reached may be serving.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{TcpStream, ToSocketAddrs};
+
+use clap::Args;
+use ringkeeper_client::roll::{Answer, Roll, at_once};
+use ringkeeper_client::{Error, Options, http};
+use ringkeeper_wire::base::{ErrorCode, PeerAddress};
+use ringkeeper_zab::Member;
+
+use super::{
+    Deadline, GRACE, MemberArgs, UNCHANGED, cannot_ask, change, check_client_port, parse_line, transient_reason,
+};
+use crate::operate::listing::{self, Form};
+use crate::operate::roll::EnsembleClient;
+use crate::operate::steps::Change;
+use crate::operate::{listed, with_progress};
+
+#[derive(Clone, Debug, Args)]
+pub struct SetArgs {
+    /// The server.N lines, as for `add`; one argument may hold several, separated by blanks.
+    #[arg(required = true, value_delimiter = ' ', value_parser = parse_line)]
+    lines: Vec<Member>,
+    /// Remove the other members, and add none.
+    #[arg(long)]
+    remove_only: bool,
+    /// Succeed without a change if the servers say that they do not serve, or all refuse the connection.
+    #[arg(long)]
+    if_serving: bool,
+    /// If the login is refused, read the voters from these admin ports, and succeed if their ids are as wanted.
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    verify_at: Vec<String>,
+    /// For the chart: how many pods run now. If no pod goes, nothing is asked or changed.
+    #[arg(long, hide = true, requires = "remove_only", value_parser = parse_pod_count)]
+    running_pods: Option<usize>,
+}
+
+/// Kubernetes leaves `$(NAME)` as it is if the variable has no source, as before the first installation.
+fn parse_pod_count(text: &str) -> Result<usize, std::num::ParseIntError> {
+    if text.starts_with("$(") { Ok(0) } else { text.parse() }
+}
+
+pub fn run(wanted: &SetArgs, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Result<(), String> {
+    if wanted.running_pods.is_some_and(|count| count <= wanted.lines.len()) {
+        println!("{UNCHANGED}: no pod goes");
+        return Ok(());
+    }
+    let mut deadline = Deadline::at_most(args.timeout);
+    loop {
+        let error = match with_progress("asking the members", || ensemble.call(None)) {
+            Ok(roll) => return apply(wanted, roll, args, ensemble),
+            Err(error) => error,
+        };
+        if is_refused_login(&error) {
+            return verify_without_login(wanted, &error, ensemble.options());
+        }
+        let why = transient_reason(&error, ensemble)?;
+        if wanted.if_serving && is_outage(ensemble) {
+            println!("{UNCHANGED}: the ensemble does not serve: {why}");
+            return Ok(());
+        }
+        deadline.or_give_up(&why, UNCHANGED)?;
+    }
+}
+
+/// Members leave first, the absent ones before the others: no step then needs a larger quorum than the one before.
+fn apply(wanted: &SetArgs, mut roll: Roll, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Result<(), String> {
+    let SetArgs { lines, remove_only, .. } = wanted;
+    let mut leaving =
+        Vec::from_iter(roll.view.members.keys().copied().filter(|id| lines.iter().all(|it| it.id != *id)));
+    let mut staying = roll.view.clone();
+    staying.members.retain(|id, _| !leaving.contains(id));
+    if staying.voters().next().is_none() {
+        return Err(format!("refused: none of these servers is a voter yet; add one first. {UNCHANGED} [RK6031]"));
+    }
+    leaving.sort_by_key(|id| (roll.is_in_step(*id), roll.mode(*id) == Some("leader")));
+    for id in leaving {
+        roll = change(&Change { joining: None, leaving: Some(id) }, false, ensemble, Deadline::at_most(args.timeout))?;
+    }
+    for line in lines.iter().filter(|_| !remove_only) {
+        let is_listed = |it: &Member| it.observer == line.observer && it.addresses == line.addresses;
+        if !roll.view.members.get(&line.id).is_some_and(is_listed) {
+            let joining = Some(check_client_port(line.clone(), args, &roll.view, ensemble)?);
+            roll = change(&Change { joining, leaving: None }, false, ensemble, Deadline::at_most(args.timeout))?;
+        }
+    }
+    listing::print(&roll, ensemble, Form::Table);
+    Ok(())
+}
+
+fn is_refused_login(error: &Error) -> bool {
+    matches!(error, Error::Login(_) | Error::Refused(ErrorCode::SessionClosedRequireAuth | ErrorCode::AuthFailed))
+}
+
+/// Only a change needs the login: a serving member shows its voters to anybody.
+fn verify_without_login(wanted: &SetArgs, refusal: &Error, options: &Options) -> Result<(), String> {
+    let refused = format!("the login is refused: {refusal}");
+    let Some(voters) = wanted.verify_at.iter().find_map(|admin| voters_at(admin, options)) else {
+        return Err(cannot_ask(refused));
+    };
+    let ids = BTreeSet::from_iter(wanted.lines.iter().map(|line| line.id.0));
+    let has_no_observer = wanted.lines.iter().all(|line| !line.observer);
+    let is_as_wanted = if wanted.remove_only { voters.is_subset(&ids) } else { voters == ids && has_no_observer };
+    if !is_as_wanted {
+        return Err(cannot_ask(format!("the voters are {} and must change, but {refused}", listed(&voters))));
+    }
+    println!("{UNCHANGED}: the voters are {} already", listed(&voters));
+    Ok(())
+}
+
+fn voters_at(admin: &str, options: &Options) -> Option<BTreeSet<i64>> {
+    let answer = http::request_as(None, options, admin, "GET", "/commands/voting_view").ok()?;
+    let voters = answer["current_config"].as_object().filter(|voters| !voters.is_empty())?;
+    voters.keys().map(|id| id.parse().ok()).collect()
+}
+
+/// Whether the servers are known not to serve. Silence, or a name that is not found, may be this host's fault.
+fn is_outage(ensemble: &EnsembleClient) -> bool {
+    let servers = &ensemble.options().servers;
+    let answers: Vec<Answer> = at_once(servers, |server| ensemble.answer_at(server));
+    let is_served = answers.iter().any(|answer| matches!(answer, Answer::Serving { .. }));
+    !is_served && (answers.contains(&Answer::NotServing) || servers.iter().all(refuses_connections))
+}
+
+fn refuses_connections(server: &PeerAddress) -> bool {
+    let Ok(mut addresses) = (server.host.as_str(), server.port).to_socket_addrs() else { return false };
+    addresses.all(|address| {
+        TcpStream::connect_timeout(&address, GRACE).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    })
+}
