@@ -4,6 +4,7 @@
     image   an OCI archive, for `docker load`, `podman load` or skopeo
     deb     ringkeeper and ringkeeper-zk-compat for Debian and Ubuntu
     rpm     the same as RPM packages
+    archive the same as a plain archive
     chart   the Helm chart
     manual  the manual as web pages
     sbom    the crates and libraries in the binary and the image (CycloneDX)
@@ -49,7 +50,7 @@ def manual(material, out):
 
 
 PARTS = {"image": image.write, "deb": packages.deb, "rpm": packages.rpm, "chart": chart, "manual": manual, "sbom": components.write,
-         "root": image.root}
+         "archive": packages.plain, "root": image.root}
 
 
 def main():

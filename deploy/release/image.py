@@ -21,10 +21,11 @@ def root(material, out):
     for path, file in material.libraries.items():
         put(folder / path, file, 0o755)
     put(folder / "usr/share/doc/ringkeeper/LICENSE", ROOT / "LICENSE")
-    for package in material.library_packages:
+    for owner in material.library_owners:
+        package = owner.partition(":")[0]
         put(folder / f"usr/share/doc/{package}/copyright", Path(f"/usr/share/doc/{package}/copyright"))
         # Scanners for known faults look here, and at os-release.
-        put(folder / f"var/lib/dpkg/status.d/{package}", run("dpkg-query", "--status", package))
+        put(folder / f"var/lib/dpkg/status.d/{package}", run("dpkg-query", "--status", owner))
     put(folder / "etc/os-release", Path("/etc/os-release"))
     put(folder / "etc/passwd", "root:x:0:0::/:/sbin/nologin\nzookeeper:x:1000:0::/:/sbin/nologin\n")
     put(folder / "etc/group", "root:x:0:\nzookeeper:x:1000:\n")

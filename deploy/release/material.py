@@ -47,7 +47,8 @@ class Material:
 
     def ask(self, *words):
         """Runs the binary."""
-        emulator = [] if self.machine == platform.machine() else [f"qemu-{self.machine}", "-L", f"/usr/{self.machine}-linux-gnu"]
+        root = f"/usr/{self.machine}-linux-gnu"
+        emulator = [] if self.machine == platform.machine() else [f"qemu-{self.machine}", "-L", root, "-E", f"LD_LIBRARY_PATH={root}/lib"]
         return run(*emulator, self.binary, *words)
 
     @cached_property
@@ -61,14 +62,23 @@ class Material:
         loader = Path(re.search(r"interpreter: /(.*)]", self.headers)[1])
         names = set(re.findall(r"Shared library: \[(.*)]", self.headers)) - {loader.name}
         paths = [loader, *(Path("lib", name) for name in sorted(names))]
-        return {path: Path(self.tool("gcc", f"-print-file-name={path.name}").strip()).resolve() for path in paths}
+        return {path: self.library(path.name).resolve() for path in paths}
+
+    def library(self, name: str) -> Path:
+        """Debian's own for that machine if it is installed: the cross compiler's copy gets no security updates."""
+        own = Path(f"/lib/{self.machine}-linux-gnu", name)
+        return own if own.exists() else Path(self.tool("gcc", f"-print-file-name={name}").strip())
+
+    @cached_property
+    def library_owners(self) -> list[str]:
+        """Their packages as dpkg tells them apart, such as libc6:arm64."""
+        patterns = ["*" + str(file).removeprefix("/usr") for file in self.libraries.values()]
+        return sorted({line.split(": ")[0] for line in run("dpkg-query", "--search", *patterns).splitlines()})
 
     @cached_property
     def library_packages(self):
         """The Debian packages that they come from, with their versions."""
-        patterns = ["*" + str(file).removeprefix("/usr") for file in self.libraries.values()]
-        owners = {line.split(": ")[0] for line in run("dpkg-query", "--search", *patterns).splitlines()}
-        return dict(line.split() for line in run("dpkg-query", "-W", "-f", "${Package} ${Version}\n", *sorted(owners)).splitlines())
+        return dict(line.split() for line in run("dpkg-query", "-W", "-f", "${Package} ${Version}\n", *self.library_owners).splitlines())
 
     @property
     def glibc(self):

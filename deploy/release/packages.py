@@ -4,11 +4,12 @@ import gzip
 import hashlib
 import os
 from email.utils import formatdate
+from pathlib import Path
 
-from material import DEPLOY, ROOT, SCRIPTS, TIME, VERSION, link, put, run
+from material import DEPLOY, ROOT, SCRIPTS, TIME, VERSION, Material, archive, link, put, run
 
 HERE = DEPLOY / "release"
-MAINTAINER = f"{os.environ.get('DEBFULLNAME', 'The ringkeeper authors')} <{os.environ.get('DEBEMAIL', 'ringkeeper@example.org')}>"
+MAINTAINER = f"{os.environ.get('DEBFULLNAME', 'The ringkeeper authors')} <{os.environ.get('DEBEMAIL') or 'ringkeeper@example.org'}>"
 
 
 def server_files(material, folder, units, zsh):
@@ -29,6 +30,17 @@ def compat_files(folder):
     for name in SCRIPTS:
         link(folder / "usr/bin" / name, "ringkeeper")
         link(folder / f"usr/share/man/man1/{name}.1.gz", "../man7/ringkeeper-zkcli.7.gz")
+
+
+def plain(material: Material, out: Path) -> None:
+    """One folder, laid out like /usr/local. The configuration and the unit are examples in it."""
+    name = f"ringkeeper-{VERSION}-{material.machine}-linux"
+    files = material.work / "plain-files"
+    server_files(material, files, "usr/share/ringkeeper", "site-functions")
+    put(files / "usr/share/ringkeeper/zoo.cfg", DEPLOY / "zoo.cfg")
+    put(files / "usr/share/doc/ringkeeper/LICENSE", ROOT / "LICENSE")
+    os.renames(files / "usr", material.work / "plain" / name)
+    put(out / f"{name}.tar.gz", gzip.compress(archive(material.work / "plain"), 6, mtime=0))
 
 
 def deb(material, out):

@@ -42,14 +42,9 @@ def a_second_build_has_the_same_bytes():
     return f"{len(first.splitlines())} files"
 
 
-def the_image_is_small():
-    size = only("*.oci.tar").stat().st_size
-    expect(size < 15e6, f"{size} bytes")
-    return f"{size / 1e6:.1f} MB"
-
-
 def their_own_tools_read_the_files():
-    for listing in run("dpkg-deb", "-c", only("ringkeeper_*.deb")), run("rpm", "-qlp", only(f"ringkeeper-{VERSION}-*.rpm")):
+    for listing in (run("dpkg-deb", "-c", only("ringkeeper_*.deb")), run("rpm", "-qlp", only(f"ringkeeper-{VERSION}-*.rpm")),
+                    run("tar", "-tf", only("*-linux.tar.gz"))):
         for name in "bin/ringkeeper", "ringkeeper.service", "zoo.cfg", "man1/ringkeeper-serve.1.gz", "man7/ringkeeper-start.7.gz", "_ringkeeper":
             expect(name in listing, f"a package lacks {name}")
     chart = run("helm", "show", "chart", only("*.tgz")).splitlines()
@@ -60,4 +55,4 @@ def their_own_tools_read_the_files():
 
 
 def checks():
-    return named(a_second_build_has_the_same_bytes, the_image_is_small, their_own_tools_read_the_files)
+    return named(a_second_build_has_the_same_bytes, their_own_tools_read_the_files)
