@@ -3,10 +3,11 @@
 
     tests/install/run.py [PART[:WORDS] ...]
 
-A part is a file of this folder; WORDS choose among its checks. `packages`, `kubernetes`, `interrupted` and `cross` run only if they are named, as
-tests/soak/install.sh and `nightly` do. All runs in namespaces of its own, so that nothing is left behind.
+A part is a file of this folder; WORDS choose among its checks. `packages`, `kubernetes`, `publishing`, `interrupted` and `cross` run only if
+they are named, as tests/soak/install.sh and `nightly` do. All runs in namespaces of its own, so that nothing is left behind.
 """
 
+import contextlib
 import importlib
 import os
 import sys
@@ -34,6 +35,12 @@ else:
         skips.need_for_step("install", "kubernetes")
         for version in released.COMMITS:
             os.environ[released.variable(version)] = released.binary(version)
+    if any(argument.startswith("publishing") for argument in sys.argv[1:]):
+        skips.need_for_step("install", "kubernetes", "publishing", "aarch64")
+    if any(argument.startswith(("cross", "publishing")) for argument in sys.argv[1:]):
+        with contextlib.suppress(skips.Skipped):  # Each check that needs the binary tells its own skip.
+            skips.need("aarch64")
+            os.environ["RINGKEEPER_AARCH64_BIN"] = run(servers.LIB / "aarch64.sh", timeout=7200).strip()
     namespaces.enter()
 with_tools()
 judge("install", checks())

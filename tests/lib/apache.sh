@@ -23,6 +23,8 @@ CHDB_VERSION=26.11.1
 DENY_VERSION=0.20.2
 RUFF_VERSION=0.17.8
 MYPY_VERSION=2.5.0
+ACTIONLINT_VERSION=1.7.12
+CROSS_RUST_VERSION=1.94.0
 mkdir -p "$CACHE"
 
 say() { echo "apache.sh: $*" >&2; }
@@ -61,6 +63,18 @@ need() {
     local packages=()
     for pair in "$@"; do type -P "${pair%:*}" >/dev/null || packages+=("${pair#*:}"); done
     apt_install "${packages[@]}"
+}
+
+# conda_install FOLDER PACKAGE ...
+conda_install() {
+    local folder=$CACHE/$1
+    shift
+    [ "$(cat "$folder/.ready" 2>/dev/null)" = "$*" ] && return 0
+    type -P micromamba >/dev/null || { say "install micromamba, to get from conda-forge: $*"; exit 3; }
+    say "$*"
+    rm -rf "$folder"
+    micromamba create -q -y -p "$folder" -c conda-forge "$@" >/dev/null
+    echo "$*" >"$folder/.ready"
 }
 
 basics() {
@@ -113,6 +127,10 @@ lint_python() {
 
 lint_shell() {
     need shellcheck:shellcheck
+}
+
+lint_workflows() {
+    conda_install actionlint "actionlint=$ACTIONLINT_VERSION"
 }
 
 # The last versions that run on Debian 12's node.
@@ -250,9 +268,23 @@ kubernetes() {
     micromamba create -q -y -p "$CACHE/kubernetes" -c conda-forge kubernetes-server=1.34 kubernetes-client=1.34 etcd coredns >/dev/null
 }
 
+# A registry, and what deploy/release/publish.py calls.
+publishing() {
+    apt_install_stopped docker-registry
+    apt_install skopeo gh apache2-utils strace
+}
+
+# A cross compiler and an emulator. Rust comes from conda-forge only if the installed one lacks the target.
+aarch64() {
+    apt_install qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+    [ -n "${RINGKEEPER_AARCH64_BIN:-}" ] && return 0
+    [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] && return 0
+    conda_install rust-aarch64 "rust=$CROSS_RUST_VERSION" "rust-std-aarch64-unknown-linux-gnu=$CROSS_RUST_VERSION"
+}
+
 # What tests/soak/install.sh needs besides.
 installing_soak() {
-    apt_install debootstrap lintian qemu-user gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+    apt_install debootstrap lintian
     [ -e "$CACHE/bookworm.ready" ] && return 0
     say "a fresh Debian 12 with systemd"
     rm -rf --one-file-system "$CACHE/bookworm"

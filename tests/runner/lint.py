@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Lints the Python, shell and JavaScript files that exempt.txt does not name, and checks the types of those that are no tests.
+"""Lints the Python, shell, JavaScript and workflow files that exempt.txt does not name, and checks the types of those that are no tests.
 
-    tests/runner/lint.py [python] [shell] [javascript]
+    tests/runner/lint.py [python] [shell] [javascript] [workflows]
 """
 
 import os
@@ -26,6 +26,8 @@ Check = tuple[str, bool]
 
 
 def language(file: Path) -> str | None:
+    if file.parent == Path(".github/workflows") and file.suffix in (".yml", ".yaml"):
+        return "workflows"
     if file.suffix in SUFFIXES:
         return SUFFIXES[file.suffix]
     with file.open("rb") as content:
@@ -82,7 +84,12 @@ def javascript(files: list[Path]) -> Iterator[Check]:
         yield "tsc", not errors and (done.returncode == 0 or bool(found))
 
 
-LINTERS: dict[str, Callable[[list[Path]], Iterator[Check]]] = {"python": python, "shell": shell, "javascript": javascript}
+def workflows(files: list[Path]) -> Iterator[Check]:
+    yield "actionlint", passes(CACHE / "actionlint/bin/actionlint", *files)
+
+
+LINTERS: dict[str, Callable[[list[Path]], Iterator[Check]]] = {
+    "python": python, "shell": shell, "javascript": javascript, "workflows": workflows}
 
 
 def main(asked: list[str]) -> int:
@@ -101,7 +108,8 @@ def main(asked: list[str]) -> int:
             continue
         installed = subprocess.run([INSTALLER, f"lint_{name}"]).returncode
         if installed == NEEDS_ROOT:
-            print(f"SKIPPED: linters of {name}: only root on Debian 12 installs them")
+            reason = "actionlint needs micromamba" if name == "workflows" else "only root on Debian 12 installs them"
+            print(f"SKIPPED: linters of {name}: {reason}")
             skipped += 1
             continue
         for check, is_clean in LINTERS[name](files) if installed == 0 else [(f"installing the linters of {name}", False)]:

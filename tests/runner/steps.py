@@ -85,7 +85,7 @@ STEPS = [
          environment={"RUSTDOCFLAGS": "-D warnings -A rustdoc::private_intra_doc_links"}, must_count=False),
     Step("dependencies", [SYSTEM], [["bash", "tests/lib/dependencies.sh"]], needs=["deny"]),
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*PYTEST, f"{RUNNER_TESTS}::Linters"]],
-         needs=["lint_python", "lint_shell", "lint_javascript"]),
+         needs=["lint_python", "lint_shell", "lint_javascript"], wants=["lint_workflows"]),
 
     pytest("servers", DEFAULT, "tests/servers -m 'not system'", "debian jars39"),
     # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
@@ -106,7 +106,7 @@ STEPS = [
     replace(pytest("waker", DEFAULT, "tests/ensemble/test_waker.py", "debian"), needs_server=False),
     Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]],
          must_count=False),
-    Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell"]),
+    Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell", "lint_workflows"]),
     Step("runner", BOTH, [[*PYTEST, f"{RUNNER_TESTS}::Outcomes", f"{RUNNER_TESTS}::Runs"]], needs=["venv"]),
 ]
 
@@ -117,6 +117,9 @@ STEPS += [
     replace(pytest("kernels", NIGHTLY, "tests/kernels", "guest"), on_lto=True),
     replace(suite("kubernetes", NIGHTLY, "python3 tests/install/run.py kubernetes", "system debian jars39 sasl installing kubernetes"),
             on_lto=True),
+    replace(suite("publishing", NIGHTLY, "python3 tests/install/run.py cross publishing",
+                  "system debian jars39 sasl installing kubernetes publishing aarch64"), on_lto=True),
+    replace(pytest("aarch64", NIGHTLY, "tests/install/test_aarch64.py", "tools aarch64"), on_lto=True),
     replace(suite("migration", NIGHTLY, "python3 tests/install/run.py interrupted", "system debian jars39 sasl installing"), on_lto=True),
     replace(pytest("storm", NIGHTLY, "tests/servers/java_storm.py", "debian jars39"), on_lto=True, runs_alone=True),
     Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),

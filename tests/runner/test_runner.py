@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import shutil
 import subprocess
 import tempfile
 import time
@@ -125,7 +126,7 @@ class Runs(InFolder):
     def test_the_nightly_size_only_repeats_the_gate(self):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
-                         ["rehearsal", "kernels", "kubernetes", "migration", "storm", "first-command"])
+                         ["rehearsal", "kernels", "kubernetes", "publishing", "aarch64", "migration", "storm", "first-command"])
 
     def test_only_a_listed_skip_passes_continuous_integration(self):
         listed = "SKIPPED: advisories: the database cannot be reached from here"
@@ -155,6 +156,12 @@ class Linters(InFolder):
     def test_each_linter_finds_a_fault_in_a_test(self):
         files = {"tests/a.py": "import os\n", "tests/b": "#!/usr/bin/env bash\nrm $1\n", "tests/c.js": "nowhere();\n"}
         self.assertEqual(self.failures(files), ["ruff", "shellcheck", "eslint"])
+
+    @unittest.skipUnless(shutil.which("micromamba"), "actionlint needs micromamba")
+    def test_a_workflow_that_waits_for_an_unknown_job_is_found(self):
+        sound = "on: push\njobs:\n  it:\n    runs-on: ubuntu-latest\n    steps: [run: date]\n"
+        self.assertEqual(self.failures({".github/workflows/a.yml": sound}), [])
+        self.assertEqual(self.failures({".github/workflows/a.yml": f"{sound}    needs: nothing\n"}), ["actionlint"])
 
     UNTYPED = {"a.py": "def same(it):\n    return it\n", "b.js": "export const same = (it) => it;\n"}
 
