@@ -71,6 +71,14 @@ const PATHS: &[(&str, &str)] = &[
     ("zab::election::lists", "zab::election::reconfig"),
 ];
 
+/// A module behind `ringkeeper_`, and another one that writes some of its former lines.
+const SPLITS: &[(&str, &str)] = &[
+    ("machines::replica::member::clients::sessions", "machines::replica::member::clients::read_only"),
+    ("machines::replica::member::epoch_change::plan", "machines::replica::member::epoch_change::triggers"),
+    ("machines::replica::member::learner::suspicion", "machines::replica::member::learner::liveness"),
+    ("machines::replica::member::learner::sync", "machines::replica::member::learner::digests"),
+];
+
 /// `filter`, with each of its directives also for the modules that its path leads to.
 pub fn resolve(filter: &Targets) -> Targets {
     // The longest path wins, so it comes last.
@@ -86,6 +94,11 @@ pub fn resolve(filter: &Targets) -> Targets {
                 targets.push(module + rest);
             } else if path.starts_with(named) && !targets.iter().any(|above| module.starts_with(above)) {
                 targets.push(module);
+            }
+        }
+        for (former, module) in SPLITS {
+            if targets.contains(&format!("ringkeeper_{former}")) {
+                targets.push(format!("ringkeeper_{module}"));
             }
         }
         resolved = resolved.with_targets(targets.into_iter().map(|target| (target, level)));
@@ -133,10 +146,22 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_filter_follows_the_lines_that_have_left_its_module() {
+        for (named, module) in [
+            ("ringkeeper::replica::member::learner::suspicion", "learner::liveness"),
+            ("ringkeeper_machines::replica::member::learner::suspicion", "learner::liveness"),
+            ("ringkeeper::replica::member::succession", "epoch_change::triggers"),
+        ] {
+            let module = format!("machines::replica::member::{module}");
+            assert_eq!(shown(&format!("warn,{named}=info"), &module), Some(Level::INFO), "{named}");
+        }
+    }
+
     /// Fails when a module moves. Its row must follow it.
     #[test]
     fn every_path_leads_to_a_module() {
-        for (_, module) in PATHS {
+        for (_, module) in PATHS.iter().chain(SPLITS) {
             let place = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(module.replace("::", "/"));
             assert!(place.is_dir() || place.with_extension("rs").exists(), "{module}");
         }
