@@ -91,7 +91,7 @@ impl Replica {
     /// Gives the rebase up. Returns false if it is too late: the new lineage is getting its name, or has it.
     pub fn abort_rebase(&mut self, out: &mut Effects) -> bool {
         self.core.disk().give_up_publishing(out);
-        matches!(self.core.storage.lineage, core::LineageState::DiffersFromDisk)
+        matches!(self.core.storage.lineage, core::LineageState::Unwritten)
     }
 
     /// Takes over in memory what the disk holds.

@@ -14,7 +14,7 @@ const RISE_DIVISOR: u64 = 16;
 pub struct RoundTrip {
     /// The shortest sample: the path without any queue.
     shortest_us: Option<u64>,
-    /// There has been more than one sample.
+    /// `shortest_us` is the least of two samples or more.
     is_confirmed: bool,
     /// The path with its queues. It rises slowly and falls at once, so that a busy moment does not look like distance.
     recent_us: Option<u64>,

@@ -12,10 +12,10 @@ use crate::replica::{Effects, Reload};
 
 const GRID: &str =
     "            read        restored    replaced    publish     named       failed      landed      role_over
-Same        Reading     =           DiffersFromDisk       !           =           =           =           =
-Reading     !           Same        DiffersFromDisk       !           =           =           =           =
-DiffersFromDisk       Reading     Same        =           Writing     =           =           =           =
-Writing     !           !           !           !           Named       stop        =           DiffersFromDisk
+Same        Reading     =           Unwritten   !           =           =           =           =
+Reading     !           Same        Unwritten   !           =           =           =           =
+Unwritten   Reading     Same        =           Writing     =           =           =           =
+Writing     !           !           !           !           Named       stop        =           Unwritten
 Naming      !           !           !           !           Named       stop        =           =
 Named       !           !           !           !           =           stop        Same        =
 ";
@@ -32,7 +32,7 @@ fn reach(past: &str) -> (Core, Effects) {
     answer(&mut core, &mut out, |_| true);
     match past {
         "Reading" => core.storage.request_reload(Reload::All, &mut out),
-        "DiffersFromDisk" | "Writing" | "Naming" | "Named" => core.replace(state(&core), &mut out),
+        "Unwritten" | "Writing" | "Naming" | "Named" => core.replace(state(&core), &mut out),
         _ => {}
     }
     if let "Writing" | "Naming" | "Named" = past {
@@ -93,7 +93,7 @@ fn name(core: &Core) -> &'static str {
     match &core.storage.lineage {
         LineageState::Same => "Same",
         LineageState::Reading => "Reading",
-        LineageState::DiffersFromDisk => "DiffersFromDisk",
+        LineageState::Unwritten => "Unwritten",
         LineageState::Writing(_) if core.storage.snapshots.is_closing() => "Naming",
         LineageState::Writing(_) => "Writing",
         LineageState::Named(_) => "Named",

@@ -2,12 +2,12 @@
 //! damage (ZK: Learner.syncWithLeader).
 //!
 //! ```text
-//!   Same --read again--> Reading --another state--> DiffersFromDisk --publish--> Writing --named--> Named --first batch--> Same
-//!     ^                     | ^                      | ^                  |
-//!     +---the disk's state--+ +------read again------+ +-----given up-----+
+//!   Same --read again--> Reading --another state--> Unwritten --publish--> Writing --named--> Named --first batch--> Same
+//!     ^                     | ^                      |     ^                  |
+//!     +---the disk's state--+ +------read again------+     +-----given up-----+
 //! ```
 //!
-//! - *DiffersFromDisk*: memory is the new state, the disk knows nothing of it, and nothing is logged.
+//! - *Unwritten*: memory is the new state, the disk knows nothing of it, and nothing is logged.
 //! - *Writing*: a snapshot of that state goes to disk piece by piece, with the new journal's first segment as its
 //!   floor. The journal begins anew behind it, but writes nothing yet.
 //! - *Named*: the snapshot is renamed. Before the rename a boot finds the old lineage, after it the new one, and never
@@ -35,7 +35,7 @@ pub enum LineageState {
     /// The driver is reading the state to go on with from disk ([`Effects::reload`]), or rewinding the journal
     /// (`truncation.rs`). The journal begins no write meanwhile.
     Reading,
-    DiffersFromDisk,
+    Unwritten,
     Writing(Replaced),
     Named(Replaced),
 }
@@ -74,7 +74,7 @@ impl Storage {
     /// Asks the driver for a state that is on disk.
     pub fn request_reload(&mut self, what: Reload, out: &mut Effects) {
         assert!(
-            matches!(self.lineage, LineageState::Same | LineageState::DiffersFromDisk),
+            matches!(self.lineage, LineageState::Same | LineageState::Unwritten),
             "the disk is read again while it is {:?}",
             self.lineage
         );
@@ -90,7 +90,7 @@ impl Storage {
 
     /// A synchronization broke off and left memory with half of a new lineage. Memory is read again from disk.
     pub fn reload_if_disk_differs(&mut self, out: &mut Effects) {
-        if matches!(self.lineage, LineageState::DiffersFromDisk) {
+        if matches!(self.lineage, LineageState::Unwritten) {
             self.request_reload(Reload::All, out);
         }
     }
@@ -183,7 +183,7 @@ impl Core {
     pub fn replace(&mut self, state: State, out: &mut Effects) {
         assert!(!self.storage.lineage.is_publishing(), "a lineage is replaced while another is on its way");
         self.adopt_state(state, out);
-        self.storage.lineage = LineageState::DiffersFromDisk;
+        self.storage.lineage = LineageState::Unwritten;
     }
 
     fn adopt_state(&mut self, state: State, out: &mut Effects) {
@@ -222,7 +222,7 @@ impl DiskHandler<'_> {
     /// Unless the disk knows nothing of that lineage, and nothing is on its way to it.
     pub fn publish(&mut self, epoch: i64, now: Now, out: &mut Effects) {
         assert!(
-            matches!(self.storage.lineage, LineageState::DiffersFromDisk),
+            matches!(self.storage.lineage, LineageState::Unwritten),
             "a lineage is published that is {:?}",
             self.storage.lineage
         );
@@ -266,7 +266,7 @@ impl DiskHandler<'_> {
                 self.give_up_snapshot(out);
                 self.storage.journal.go_back();
                 self.storage.snapshots.keep(replaced.snapshots);
-                LineageState::DiffersFromDisk
+                LineageState::Unwritten
             }
             other => other,
         };

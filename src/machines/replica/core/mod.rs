@@ -64,7 +64,7 @@ use super::recovery::State;
 use crate::replica::Settings;
 
 /// How often the driver calls `on_tick`, in milliseconds.
-pub const TICK_MS: u64 = 50;
+pub const TICK_MS: u64 = ringkeeper_zab::detector::timers::PING_MS;
 
 /// Orders writes and answers them. The parts own their state, and `DiskHandler` does the work on files.
 /// Lives on: the replication core.

@@ -329,7 +329,7 @@ impl DiskHandler<'_> {
             return false;
         }
         self.give_up_snapshot(out);
-        self.storage.lineage = LineageState::DiffersFromDisk;
+        self.storage.lineage = LineageState::Unwritten;
         self.storage.snapshots.is_asked_for |= lacks_name;
         true
     }
@@ -405,7 +405,7 @@ impl DiskHandler<'_> {
         let is_needed = match self.storage.lineage {
             LineageState::Same => would_free || leeway.is_unadopted,
             // The snapshot of a new lineage comes before its first segment.
-            LineageState::Reading | LineageState::DiffersFromDisk | LineageState::Writing(_) => {
+            LineageState::Reading | LineageState::Unwritten | LineageState::Writing(_) => {
                 !self.storage.journal.supply.is_awaited
             }
             LineageState::Named(_) => false,

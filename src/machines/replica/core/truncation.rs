@@ -70,7 +70,7 @@ impl Core {
         if !self.storage.lineage.is_same() || !mark("proposals are undone in memory") || !self.tree.return_to(to) {
             return false;
         }
-        (self.zxids.proposed, self.storage.lineage) = (to, LineageState::DiffersFromDisk);
+        (self.zxids.proposed, self.storage.lineage) = (to, LineageState::Unwritten);
         self.forget_state(out);
         true
     }
@@ -103,7 +103,7 @@ impl Core {
     }
 
     pub fn on_rewound(&mut self, outcome: Rewound, out: &mut Effects) {
-        (self.storage.rewinding, self.storage.lineage) = (None, LineageState::DiffersFromDisk);
+        (self.storage.rewinding, self.storage.lineage) = (None, LineageState::Unwritten);
         match outcome {
             Rewound::Done(end) => {
                 self.storage.journal.on_rewound(end);

@@ -271,7 +271,7 @@ impl FollowHandler<'_> {
         let is_apache = || self.ensemble.leader_ability(&self.following.learner) == Ability::PlainZab;
         let mut without_digest = None;
         match self.following.digests.check(zxid, digest, is_apache, cx.core, cx.now.mono) {
-            DigestCheck::Agrees => {}
+            DigestCheck::Accepted => {}
             DigestCheck::Tolerated => {
                 let mut encoded = Vec::new();
                 txn::encode(&mut encoded, &header, &txn, None);
@@ -311,7 +311,7 @@ impl FollowHandler<'_> {
         let record = without_digest.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
         cx.core.tree.checkpoint(zxid);
-        if self.ensemble.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::DiffersFromDisk) {
+        if self.ensemble.settings.logs() && !matches!(cx.core.storage.lineage, LineageState::Unwritten) {
             cx.core.log_record(zxid, &record, cx.now);
         }
         self.learner_sync.on_logged(zxid, record);

@@ -6,6 +6,9 @@
 //!         <--Lease--         <--the answer----------------------
 //! ```
 //!
+//! A *touch* is a sign of life from a session's client. A lease tells a shard two times: up to when the leader has the
+//! shard's touches, and when a quorum last followed that leader.
+//!
 //! Lease times are taken before the request is sent, so a delayed answer cannot extend a lease.
 
 use std::collections::VecDeque;
@@ -41,11 +44,17 @@ const NO_TOUCH_ACKNOWLEDGED: Instant = Instant(0);
 /// The limit on unanswered lease requests, and on earlier reports that await a quorum.
 const UNANSWERED_MAX: usize = 256;
 
+/// How old the touches may be that an Apache observer master has not passed on. It forwards a request for a lease at
+/// once, but touches only every half `tickTime`. An eighth is the margin.
+fn apache_master_lag_ms(settings: &EnsembleSettings) -> u64 {
+    settings.tick_ms * 5 / 8
+}
+
 /// A member's lease state, which survives role changes.
 pub struct Leases {
     /// For each shard: the time up to which it has reported its touches.
     reported_through: Vec<Instant>,
-    /// The shortest timeout that a client has negotiated here.
+    /// The shortest timeout that a client has asked for here.
     shortest_timeout_ms: Option<i32>,
     /// The last time at which a quorum is known to have followed the leader. The shards have been told.
     quorum_confirmed_at: Instant,
@@ -185,14 +194,11 @@ impl Leases {
             return;
         };
         ensemble.voting.on_answer(following.source(), cx.now.mono.micros_since(at));
-        // Apache's answer has no terms, and counts as a quorum's: the next leader waits for as long as Apache may
-        // answer.
-        let terms = following.learner.terms().unwrap_or(Terms { is_mixed: true, ..Terms::default() });
+        // Apache's answer has no terms. It counts as a fresh confirmation by a quorum, which is safe because the next
+        // leader waits for as long as a deposed Apache leader may answer.
+        let terms = following.learner.terms().unwrap_or(Terms { age_ms: 0, is_mixed: true, ..Terms::default() });
         let is_apache = following.learner.leader_ability() == Ability::PlainZab;
-        // An Apache observer master forwards the request at once, but the touches only every half tick. With a margin
-        // of an eighth, the leader may lack those of the last 5/8 of a tick.
         let is_via_master = following.source() != ensemble.voting.leader();
-        let lag_ms = if is_via_master && is_apache { ensemble.settings.tick_ms * 5 / 8 } else { 0 };
         if let Some(link) = observer
             && let Some(master) = following.master()
         {
@@ -200,32 +206,49 @@ impl Leases {
         }
         self.quorum_confirmed_at = self.quorum_confirmed_at.max(at.minus_ms(terms.age_ms));
         self.await_quorum(&through, terms, at, cx.now.mono);
-        // The summary must include every touch that the shards received under earlier leaders.
-        let first_asked_at = *following.lease_requests.first_asked_at.get_or_insert(at);
-        if self.all_reported_through() > first_asked_at && !is_apache && !is_via_master {
-            cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
+        following.lease_requests.first_asked_at.get_or_insert(at);
+        if !is_apache && !is_via_master {
+            self.send_summary_once(following, cx);
         }
         // Rule L7: a lease that cannot name the expiring sessions acknowledges no touch.
         let Some(expiring) = expiring else { return self.tell_shards(|_| NO_TOUCH_ACKNOWLEDGED, service, cx) };
         if !expiring.is_empty() {
             disconnect_expiring(&expiring, cx);
         }
+        let lag_ms = if is_via_master && is_apache { apache_master_lag_ms(&ensemble.settings) } else { 0 };
         self.tell_shards(|shard| through[shard].minus_ms(lag_ms), service, cx);
+    }
+
+    /// Tells a new leader when each session was last touched. The learner sends one summary per link.
+    fn send_summary_once(&self, following: &mut Following, cx: &mut Context<'_>) {
+        // The summary must include every touch that the shards received under earlier leaders.
+        let is_complete = following.lease_requests.first_asked_at.is_some_and(|at| self.all_reported_through() > at);
+        if is_complete {
+            cx.steps.learner(|out| following.learner.summarize_touches(|| self.touches.summary(cx.now.mono), out));
+        }
     }
 
     /// The leader has the touches up to `through`, which were sent at `asked_at`. Notes when a quorum will have them.
     fn await_quorum(&mut self, through: &[Instant], terms: Terms, asked_at: Instant, now: Instant) {
-        // The exception of rule L3. Until the leader relays, the next leader would restart all timeouts anyway. So the
-        // touches up to the last confirmation wait for nothing; the later ones wait as usual, below.
+        // Rule L3 stops a lease from running far ahead of the touches that a quorum has. It does not apply while the
+        // leader relays no touches, because the next leader would then restart all timeouts. So all touches up to the
+        // last confirmation count as if a quorum had them.
         if !terms.shares_touches && mark("no touch waits for a leader that relays none") {
             let confirmed_at = self.quorum_confirmed_at;
-            let earlier = through.iter().map(|through| confirmed_at.min(*through)).collect();
-            self.awaiting_quorum = VecDeque::from([Report { leader_had_at: confirmed_at, through: earlier }]);
+            let exempt_through = through.iter().map(|through| confirmed_at.min(*through)).collect();
+            self.awaiting_quorum = VecDeque::from([Report { leader_had_at: confirmed_at, through: exempt_through }]);
         }
-        // An age of 0 means that the leader and this member form a quorum.
-        let leader_had_at = if terms.age_ms == 0 { asked_at } else { now };
+        // The touches reached the leader between `asked_at` and `now`, so `now` is the safe time. But if the leader and
+        // this member form a quorum, a quorum has the touches already, and this answer's own confirmation suffices.
+        let is_quorum_with_leader = terms.age_ms == 0;
+        let leader_had_at = if is_quorum_with_leader { asked_at } else { now };
+        self.push_report(Report { leader_had_at, through: through.to_vec() });
+    }
+
+    /// If the queue is full, `report` replaces the newest one, whose touches it includes.
+    fn push_report(&mut self, report: Report) {
         self.awaiting_quorum.truncate(UNANSWERED_MAX);
-        self.awaiting_quorum.push_back(Report { leader_had_at, through: through.to_vec() });
+        self.awaiting_quorum.push_back(report);
     }
 
     /// On the leader, renews the shards' lease after each quorum confirmation. No report is awaited, because expiry
@@ -239,8 +262,7 @@ impl Leases {
 
     /// This leader has relayed all that its shards have reported.
     pub fn on_relayed(&mut self, now: Instant) {
-        self.awaiting_quorum.truncate(UNANSWERED_MAX);
-        self.awaiting_quorum.push_back(Report { leader_had_at: now, through: self.reported_through.clone() });
+        self.push_report(Report { leader_had_at: now, through: self.reported_through.clone() });
     }
 
     pub fn on_role_ended(&mut self) {

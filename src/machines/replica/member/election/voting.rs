@@ -46,8 +46,8 @@ pub struct Voting {
     mesh: Mesh,
     /// Numbers for all links that this server dials. The mesh takes most of them.
     link_ids: LinkIds,
-    /// A new list of servers or a failed TRUNC ends the present role. The next one is taken under this leader, without
-    /// an election.
+    /// The next role is taken under this leader, without an election: after a new list of servers, an announced epoch,
+    /// a failed TRUNC, or when only the link to the leader is dialled again (rule S3).
     appointed: Option<ServerId>,
     /// When this server last began to vote.
     since: Instant,
@@ -106,7 +106,8 @@ impl Voting {
         self.took_ms
     }
 
-    /// Begins to vote. `last`: proof of what is on disk; `None` if this server has no lineage to vote with.
+    /// Begins to vote. `last` proves the last zxid on disk, which is 0 for an empty disk. It is `None` if this server
+    /// has no lineage to vote with, as after damage.
     pub fn look(
         &mut self,
         last: Option<&Durable>,
@@ -120,16 +121,16 @@ impl Voting {
         self.mesh.set_looking(true);
         // "No data in epoch 0" is what a new server says, and lets empty voters found an ensemble. A server that is
         // known to have lost its data must not say so.
-        let is_not_new = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
-        let current = if is_not_new { current.max(Epoch(1)) } else { current };
-        let is_newcomer = origin == DataOrigin::EmptyDisk;
+        let has_lost_data = last.is_none() && settings.empty_disk == EmptyDisk::IsNotNew;
+        let current = if has_lost_data { current.max(Epoch(1)) } else { current };
+        let began_empty = origin == DataOrigin::EmptyDisk;
         if let (Some(last), DataOrigin::Prepared) = (last, origin) {
             tracing::info!(
                 "the data is prepared from a backup: this server votes only if the other voters are prepared too. To \
                  replace the disk of one member, leave that disk empty"
             );
             cx.steps.election(|out| self.election.look_as_prepared(last, now, out));
-        } else if last.is_some() && is_newcomer && settings.view.is_voter(settings.me) {
+        } else if last.is_some() && began_empty && settings.view.is_voter(settings.me) {
             tracing::info!(
                 "the disk is empty: in case it replaces another one, this server votes only if all voters report \
                  empty disks. If this ensemble is to begin without all of them, or from a standalone server, create \
@@ -137,7 +138,8 @@ impl Voting {
             );
             cx.steps.election(|out| self.election.look_as_newcomer(now, out));
         } else {
-            let votes_with = if is_newcomer { None } else { last };
+            // A server that began empty gets here if it is no voter. It reports no data, rather than zxid 0.
+            let votes_with = if began_empty { None } else { last };
             cx.steps.election(|out| self.election.look(votes_with, current.0, now, out));
         }
         self.check_former_leader(cx);
@@ -214,7 +216,7 @@ impl Voting {
         now < self.paused_until
     }
 
-    /// The next role is taken under `leader` without an election; with `None`, there is one.
+    /// The next role is taken under `leader` without an election. `None` means that an election is held.
     pub fn appoint(&mut self, leader: Option<ServerId>) {
         self.appointed = leader;
     }
@@ -299,8 +301,9 @@ impl Voting {
         cx.steps.mesh(|out| self.mesh.connect_all(cx.now.mono, &mut self.link_ids, out));
     }
 
-    /// A suspicion begins. `set_looking` is called only to forget earlier failures, silences and queued messages.
-    pub fn begin_inquiry(&mut self) {
+    /// Forgets failed dials, silences and queued messages, so that a new suspicion rests on new evidence alone.
+    pub fn reset_mesh_evidence(&mut self) {
+        // The mesh resets them at each call, even if it was not looking.
         self.mesh.set_looking(false);
     }
 
@@ -313,7 +316,7 @@ impl Voting {
         cx.steps.mesh(|out| self.mesh.probe_silent_voters(&question, cx.now.mono, &mut self.link_ids, out));
     }
 
-    /// Sends a notification, with this server's stamp and card.
+    /// Sends a notification, with this server's stamp (the ensemble's identity) and card (`zab/card.rs`).
     pub fn notify(&mut self, to: ServerId, notification: &[u8], settings: &EnsembleSettings, cx: &mut Context<'_>) {
         let signed = self.credentials.stamp_and_sign(notification, settings);
         cx.steps.mesh(|out| self.mesh.send(to, signed, cx.now.mono, &mut self.link_ids, out));
@@ -322,7 +325,8 @@ impl Voting {
     /// Tells these servers who leads.
     pub fn announce_leader(&mut self, to: Vec<ServerId>, settings: &EnsembleSettings, cx: &mut Context<'_>) {
         for server in to {
-            let own_vote = self.election.word(&[]);
+            let no_guests = [];
+            let own_vote = self.election.word(&no_guests);
             self.notify(server, &own_vote, settings, cx);
         }
     }

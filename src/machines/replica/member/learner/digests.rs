@@ -22,7 +22,7 @@ const LASTING_MS: u64 = 10_000;
 const POLL_MS: u64 = 500;
 
 pub enum DigestCheck {
-    Agrees,
+    Accepted,
     /// The transaction is logged without its digest, which would stop the next start.
     Tolerated,
     Disputed,
@@ -61,15 +61,15 @@ impl Digests {
     ) -> DigestCheck {
         let digest = core.tree.digest();
         let Some(promised) = promised.filter(|promised| promised.version == DIGEST_VERSION) else {
-            return DigestCheck::Agrees;
+            return DigestCheck::Accepted;
         };
         if promised.tree == digest {
             self.is_fuzzy = false;
             self.difference = None;
-            return DigestCheck::Agrees;
+            return DigestCheck::Accepted;
         }
         if self.is_fuzzy {
-            return if is_apache() { DigestCheck::Tolerated } else { DigestCheck::Agrees };
+            return if is_apache() { DigestCheck::Tolerated } else { DigestCheck::Accepted };
         }
         core.telemetry.metrics.count(Counter::DigestMismatchesCount);
         let is_only_advice = is_apache() && mark("Apache's digest is advice");

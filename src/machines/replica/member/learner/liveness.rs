@@ -70,7 +70,7 @@ impl LivenessHandler<'_> {
         let leader = self.following.source();
         if self.following.suspicion.since().is_none() {
             tracing::info!(%leader, "the leader is silent: asking the voters whether they still reach it");
-            self.ensemble.voting.begin_inquiry();
+            self.ensemble.voting.reset_mesh_evidence();
         }
         let is_question_due = self.following.suspicion.on_overdue(cx.now.mono);
         if is_question_due {

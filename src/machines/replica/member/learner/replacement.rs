@@ -97,7 +97,7 @@ impl Member {
                         %why,
                         "cannot truncate the journal at the leader's zxid; requesting a snapshot"
                     );
-                    cx.core.storage.lineage = LineageState::DiffersFromDisk;
+                    cx.core.storage.lineage = LineageState::Unwritten;
                     // The disk is as it was, so this server keeps its vote. It goes back to the same leader without an
                     // election: that one may have no quorum without it.
                     if let Role::Following(_) = self.role {

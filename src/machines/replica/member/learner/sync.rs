@@ -82,7 +82,7 @@ impl Synchronization {
             }
             // The state is only in memory. It is written as a snapshot, and then `Member::on_published` acknowledges.
             // The old journal must be idle first, or its last write would land in the new one.
-            None if matches!(core.storage.lineage, LineageState::DiffersFromDisk) && core.storage.journal.is_idle() => {
+            None if matches!(core.storage.lineage, LineageState::Unwritten) && core.storage.journal.is_idle() => {
                 if self.keeps_old_files {
                     core.storage.set_lineage_aside(out);
                 }

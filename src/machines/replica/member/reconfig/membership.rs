@@ -6,12 +6,15 @@
 //! its first version this way, and Apache's leader may bring a proposal that never reached its log. It is kept in
 //! `zoo.cfg.dynamic.next`.
 //!
-//! The journal waits while these files are written. Otherwise a start could find the list after the next one, and skip
-//! a quorum.
+//! The journal waits while that file or the active list's `zoo.cfg.dynamic.VERSION` is written. Otherwise a restart
+//! could find a logged list that is two changes ahead of the active one, and skip the quorum of the list between.
 //!
-//! A list of version 0 was written by the operator. If it has no server in common with the data's, and no list is
-//! offered, the data is a copy from another ensemble: its list is *disowned*. Otherwise zoo.cfg may come from an old
-//! template, and the data's list counts as logged.
+//! At the start, the data may have a newer list than the operator's handwritten one, whose version is 0:
+//! - If the two have no server in common, and no list is offered, the data is a copy from another ensemble. The data's
+//!   list is *disowned*: it is ignored.
+//! - Otherwise zoo.cfg may come from an old template, and the data's list counts as logged.
+//!
+//! In the code, a list is a [`View`]. `with_hosts_of` and `named_view` only put real hosts in place of 0.0.0.0.
 
 use std::fmt;
 use std::sync::Arc;
@@ -82,6 +85,7 @@ impl Membership {
         self.disowned
     }
 
+    /// Takes the logged list from the tree.
     pub fn read_logged(&mut self, settings: &EnsembleSettings, core: &Core) {
         self.logged = logged_view(settings, core);
         if let Some(next) = &self.logged {
@@ -92,6 +96,7 @@ impl Membership {
         }
     }
 
+    /// Removes and returns the logged list, if it is older than `next`.
     pub fn take_logged_before(&mut self, next: &View) -> Option<Arc<View>> {
         self.logged.take_if(|before| before.version < next.version)
     }
@@ -101,7 +106,8 @@ impl Membership {
         self.logged = Some(next);
     }
 
-    /// Takes the newest list of this epoch's leader. It becomes the offered one if it is newer than those known here.
+    /// Takes the newest list of this epoch's leader. It becomes the offered list if it is newer than the active and
+    /// the logged one. Otherwise no list is offered any more.
     pub fn offer(&mut self, view: &View, voting: &mut Voting, settings: &mut EnsembleSettings, cx: &mut Context<'_>) {
         let Some(reconfig) = &mut settings.reconfig else { return };
         // A logged list that the leader lacks will never be committed.
@@ -172,6 +178,7 @@ impl Membership {
                 "/zookeeper/config is missing: clients cannot read the member list"
             );
         }
+        // Truncating a later transaction must not take this edit back.
         core.tree.extend_checkpoint();
         changes
     }
