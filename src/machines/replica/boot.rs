@@ -85,7 +85,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
     });
     if damaged.is_some() {
         core.storage.journal.restart(Zxid::ZERO);
-    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.data.has_lineage()) {
+    } else if snapshot_count == 0 && member.as_ref().is_none_or(|member| member.data.has_votable_data()) {
         // Not needed to start again (a journal from the first transaction on is the whole state), but by tools that
         // read a snapshot first. Nor may a disk that lost its data look, at the next start, as if it never had any.
         core.disk().start_snapshot(

@@ -65,7 +65,7 @@ pub struct SpacePolicy {
     pub committed: Option<Zxid>,
     pub may_snapshot: bool,
     /// The journal ends in an epoch that is not adopted yet. If it stays so, it takes a snapshot to truncate that end.
-    pub is_unadopted: bool,
+    pub reserves_snapshot_room: bool,
 }
 
 pub struct Space {
@@ -321,10 +321,10 @@ impl DiskHandler<'_> {
     /// Makes a member without a role go back to the state on its disk, if its queued records prevent making room. They
     /// do so when a snapshot cannot be renamed before they are written, or when they are the rest of a synchronization
     /// that does not fit. The member has acknowledged none of them. Returns whether it has gone back.
-    pub fn fall_back_to_disk(&mut self, is_unadopted: bool, out: &mut Effects) -> bool {
+    pub fn drop_blocking_records(&mut self, is_sync_unfinished: bool, out: &mut Effects) -> bool {
         let space = &self.storage.snapshots.space;
         let lacks_name = self.storage.snapshots.is_complete() && !space.keeps_files;
-        let is_stuck = (lacks_name || (is_unadopted && space.reserves)) && !self.storage.snapshots.is_closing();
+        let is_stuck = (lacks_name || (is_sync_unfinished && space.reserves)) && !self.storage.snapshots.is_closing();
         if !(is_stuck && self.storage.lineage.is_same() && self.storage.journal.forget_queue()) {
             return false;
         }
@@ -337,7 +337,7 @@ impl DiskHandler<'_> {
     /// As [`DiskHandler::manage_space`], on a standalone server.
     pub fn manage_standalone_space(&mut self, now: Now, out: &mut Effects) {
         self.manage_space(
-            SpacePolicy { committed: Some(self.zxids.committed), may_snapshot: true, is_unadopted: false },
+            SpacePolicy { committed: Some(self.zxids.committed), may_snapshot: true, reserves_snapshot_room: false },
             now,
             out,
         );
@@ -403,7 +403,7 @@ impl DiskHandler<'_> {
             space.lack.snapshot && may_snapshot && !is_busy && !measured.volumes[DATA].holds(snapshot_bytes);
         let is_in_vain = room.is_shared && (would_fail || !(fits || is_busy));
         let is_needed = match self.storage.lineage {
-            LineageState::Same => would_free || leeway.is_unadopted,
+            LineageState::Same => would_free || leeway.reserves_snapshot_room,
             // The snapshot of a new lineage comes before its first segment.
             LineageState::Reading | LineageState::Unwritten | LineageState::Writing(_) => {
                 !self.storage.journal.supply.is_awaited

@@ -62,7 +62,7 @@ impl Default for IdleSteps {
 /// A queue of so many steps comes from several writes, so prefetching pays.
 const PREFETCH_STEPS_MIN: usize = 8;
 
-/// First in, first out: a step that follows from another one comes behind everything that was queued before it.
+/// First in, first out: a step that follows from another one comes after everything that was queued before it.
 pub struct Steps {
     queue: VecDeque<Step>,
     /// For so many of the next steps the znodes have been prefetched.

@@ -143,7 +143,7 @@ impl LeadHandler<'_> {
         core.sessions.table.vouch(session, core.sessions.clock.now(), None);
         match op {
             OpCode::Sync => {
-                Master::Leader(self.leader).send_proposals(cx); // The answer must come behind the proposals before it.
+                Master::Leader(self.leader).send_proposals(cx); // The answer must come after the proposals before it.
                 cx.steps.leader(|out| self.leader.sync(link, out));
             }
             OpCode::CreateSession => open_learners_session(link, &submit, cx),

@@ -1,4 +1,4 @@
-//! The replica's part of linearizable reads (`shard/barrier.rs`): a shard's barrier is answered behind everything that
+//! The replica's part of linearizable reads (`shard/barrier.rs`): a shard's barrier is answered after everything that
 //! was committed anywhere before it was asked for.
 //!
 //! That is a `sync` where the leader has a quorum confirm it. Apache's leader answers a `sync` even when it has been
@@ -19,7 +19,7 @@ use crate::replica::member::leader::answer_when_confirmed;
 use crate::replica::member::learner::following::Following;
 use crate::replica::member::role::Role;
 
-/// The path "/" as a record, and the version -1 behind it. Nobody may delete the root.
+/// The path "/" as a record, and the version -1 after it. Nobody may delete the root.
 const ROOT: &[u8] = b"\0\0\0\x01/\xff\xff\xff\xff";
 
 #[derive(Default)]

@@ -46,7 +46,7 @@ impl Grant {
 }
 
 impl Grants {
-    /// Records that this connection's handshake reply is queued behind the last proposal.
+    /// Records that this connection's handshake reply is queued after the last proposal.
     pub fn on_queued(&mut self, to: Origin, cx: &Context<'_>) {
         self.queued.push_back(Grant { to, zxid: cx.core.zxids.proposed, since: cx.now.mono });
     }

@@ -3,6 +3,9 @@
 //! A member that is in an epoch again has every transaction of its earlier requests that will ever count. So a request
 //! is either answered from there, or submitted anew. Shards go on in the same committed stream, so no watch event is
 //! lost, and they serve on their lease as at any time.
+//!
+//! A `sync` is *overtaken* if a later write of this member is in the log. The lost leader has then read that `sync`,
+//! but will never answer it. So this member answers it, just before that write.
 
 use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Service};
@@ -76,12 +79,15 @@ impl Member {
         if !is_planned {
             cx.core.telemetry.metrics.count_extra(Extra::ElectionsHeld);
         }
+        // A session is *doubted* if its client may have moved to another member (`moves.rs`). Existing doubts close
+        // their connections now, unless a planned epoch's leader can settle them. New doubts count at the next hold.
         self.clients.moves.disconnect_doubted(is_planned, cx);
         self.clients.moves.doubt_all_if_moves_were_missed(cx.core);
         if let Role::Following(following) = &mut self.role {
-            // Only the leader of the lost epoch knows the timeouts that reconnections have raised.
+            // Only the leader of the lost epoch knows the timeouts that reconnections have raised. These sessions are
+            // reported in addition to the recently touched ones.
             let has_unknown_timeout = |origin| epoch != hold.lost && self.clients.raised_timeouts.contains(&origin);
-            self.clients.leases.claim_sessions(following, has_unknown_timeout, cx.core);
+            self.clients.leases.resend_touches(following, has_unknown_timeout, cx.core);
         }
         // Rule O5: the unanswered requests go first, then those that have come during the hold.
         let (unanswered, closed) = self.clients.requests.take_unanswered();
@@ -101,7 +107,8 @@ impl Clients {
         if ability < Ability::LogsMoves {
             return None;
         }
-        // A lease shows the leader's ability. Before the first one, what an earlier link has shown is trusted.
+        // A lease shows the leader's ability. Before the first one, what an earlier link has shown is trusted. Only a
+        // test that switches the mark off makes this false.
         let trusts_ability = following.has_lease || mark("a leader is lost before its first lease");
         if !trusts_ability {
             return None;
@@ -152,8 +159,8 @@ impl Clients {
         self.requests.on_role_ended(cx.core);
         // No quorum will confirm these answers any more.
         let unconfirmed = cx.core.waiting.take_unconfirmed();
-        // The lost leader answers no more syncs. One that a committed write has followed is answered before that write.
-        cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(cx.core.zxids.committed));
+        self.answer_overtaken_syncs(cx.core.zxids.committed, cx.core);
+        // A barrier belongs to a shard, not to a connection. It is confirmed again after the hold.
         for answer in unconfirmed.into_iter().filter(|answer| !is_barrier(answer.to)) {
             cx.core.answer_now(answer.to, AnswerKind::Hangup, cx.out);
         }
@@ -174,11 +181,15 @@ impl Clients {
 
     /// `epoch` begins, and the shards are about to get the end of the last one. Gives the hold up unless it leads
     /// there.
-    pub fn check_hold(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
+    pub fn carry_hold_into(&mut self, epoch: Epoch, epoch_change: &mut EpochChange, cx: &mut Context<'_>) {
         if !self.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch)) {
             return self.give_up_hold("the journal does not tell what its clients did meanwhile", epoch_change, cx);
         }
-        // As in `keep_requests`: the new epoch commits all writes in the log.
-        cx.core.waiting.push_overtaken(self.requests.take_overtaken_syncs(WHOLE_LOG));
+        // The new epoch commits all writes in the log.
+        self.answer_overtaken_syncs(WHOLE_LOG, cx.core);
+    }
+
+    fn answer_overtaken_syncs(&mut self, committed: Zxid, core: &mut Core) {
+        core.waiting.push_overtaken(self.requests.take_overtaken_syncs(committed));
     }
 }

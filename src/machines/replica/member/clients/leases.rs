@@ -300,7 +300,7 @@ impl Leases {
 
     /// After a learner rejoins with its clients, resends the touches that a quorum may lack. Older touches would
     /// prolong dead clients' sessions. Also resends raised timeouts, which a new leader does not know.
-    pub fn claim_sessions(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
+    pub fn resend_touches(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         for (session, _) in core.sessions.table.iter() {
             let Some(connection) = core.sessions.client_of(session) else { continue };

@@ -33,7 +33,7 @@ pub enum Request {
     Sync(Submit),
     ObserverSync(LinkId),
     Handshake(Handshake),
-    /// This connection has closed behind its requests.
+    /// This connection has closed after its requests.
     Closed(Origin),
 }
 
@@ -92,7 +92,7 @@ pub struct Entry {
     pub request: Request,
 }
 
-/// Finished entries behind an unfinished one are swept out when the table has doubled, and is at least so long.
+/// Finished entries after an unfinished one are swept out when the table has doubled, and is at least so long.
 const SWEEP_AT_MIN: usize = 1024;
 
 #[derive(Default)]
@@ -246,7 +246,7 @@ impl Requests {
     /// Drops the finished entries from the whole table.
     #[cold]
     fn sweep(&mut self, core: &Core) {
-        // A `Closed` entry matters only behind an unfinished write or handshake of its connection (rule O7).
+        // A `Closed` entry matters only after an unfinished write or handshake of its connection (rule O7).
         let mut unfinished = BTreeSet::new();
         self.entries.retain(|entry| match entry.request {
             Request::Closed(origin) => unfinished.contains(&origin),
@@ -288,7 +288,7 @@ impl Requests {
         }
     }
 
-    /// The proposals behind `to` are truncated, and these answers with them. Returns the connections that have lost an
+    /// The proposals after `to` are truncated, and these answers with them. Returns the connections that have lost an
     /// answer which no request here will bring again (rule O6).
     pub fn on_truncated(&mut self, to: Zxid, answers: Vec<(Zxid, Answer)>) -> BTreeSet<Origin> {
         let mut to_resubmit = BTreeSet::new();

@@ -18,7 +18,7 @@ use crate::replica::member::role::Role;
 
 impl Member {
     /// Mail from a shard. While clients are held, every request that may need the leader waits, and so does
-    /// whatever must keep its order behind such a request.
+    /// whatever must keep its order after such a request.
     pub(in super::super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
         match mail {
             ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }

@@ -246,7 +246,7 @@ impl Clients {
     }
 }
 
-/// Closes a client's connection without an answer: on the leader behind its earlier answers, elsewhere at once.
+/// Closes a client's connection without an answer: on the leader after its earlier answers, elsewhere at once.
 pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
     if role.orders() {
         cx.core.answer_after_commit(origin, AnswerKind::Hangup);

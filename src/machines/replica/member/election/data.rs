@@ -44,7 +44,7 @@ impl DataState {
     }
 
     /// Whether the disk is neither damaged nor empty, or is trusted although it is empty.
-    pub fn has_lineage(&self) -> bool {
+    pub fn has_votable_data(&self) -> bool {
         self.may_vote && !self.is_newcomer
     }
 

@@ -1,4 +1,7 @@
 //! A member whose disk is stalled or full leaves its role to the others.
+//!
+//! During a synchronization the log is *ahead of its epoch*: it ends in an epoch that is not yet current here. That end
+//! may have to be truncated again, which takes a snapshot. So the disk must keep room for one.
 
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;
@@ -63,7 +66,7 @@ impl Member {
             core.storage.snapshots.space.lack.file = false; // No epoch file or list of servers waits for room.
         }
         let settings = &self.ensemble.settings;
-        let is_sync_unfinished = self.data.has_lineage() && self.data.is_log_ahead_of_epoch(settings, core);
+        let is_sync_unfinished = self.data.has_votable_data() && self.data.is_log_ahead_of_epoch(settings, core);
         let policy = space_policy(&self.data, &self.role, self.learner_sync.reads_journal(), settings, core);
         core.disk().manage_space(policy, cx.now, cx.out);
         if let Some(mut handler) = self.sync_handler() {
@@ -76,8 +79,9 @@ impl Member {
         }
         self.leave_role(Departure::dropping_clients(DISK_FULL), cx);
         if matches!(self.role, Role::Resting) {
-            // Records that wait for the full disk may keep it from making room.
-            let has_dropped_records = cx.core.disk().fall_back_to_disk(is_sync_unfinished, cx.out);
+            // Unwritten records, none of them acknowledged, may block the snapshot that would make room. They are
+            // dropped then. So is the rest of an unfinished synchronization, if only the reserved room could hold it.
+            let has_dropped_records = cx.core.disk().drop_blocking_records(is_sync_unfinished, cx.out);
             if has_dropped_records && is_sync_unfinished {
                 // The same transactions would not fit the next time either. The leader's snapshot may.
                 self.ensemble.dialler.ask_for_snapshot();
@@ -100,22 +104,21 @@ fn space_policy(
     } else {
         true
     };
-    // The policy calls such a log *unadopted*, and keeps room for the snapshot that would truncate it.
     let is_log_ahead = data.is_log_ahead_of_epoch(settings, core);
-    if data.has_lineage() {
+    if data.has_votable_data() {
         return SpacePolicy {
             committed: may_purge.then_some(committed),
             may_snapshot: settings.logs() && !is_log_ahead,
-            is_unadopted: is_log_ahead,
+            reserves_snapshot_room: is_log_ahead,
         };
     }
-    // A member that may not vote with its files deletes none. While its epoch file is written, proposals keep coming,
-    // and must not take the room of its next snapshot.
+    // The disk was empty or damaged, so nothing is purged (`committed: None`). While the epoch file is written,
+    // proposals keep coming, and must not take the room of the next snapshot.
     let awaits_epoch_file = !data.epochs.are_written();
     SpacePolicy {
         committed: None,
         may_snapshot: false,
-        is_unadopted: is_log_ahead && awaits_epoch_file && mark("a newcomer keeps the reserve"),
+        reserves_snapshot_room: is_log_ahead && awaits_epoch_file && mark("a newcomer keeps the reserve"),
     }
 }
 

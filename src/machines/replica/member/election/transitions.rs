@@ -40,7 +40,7 @@ impl Member {
         self.stalls.on_epoch_begun();
         self.learner_sync.on_epoch_begun();
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
-        self.clients.check_hold(epoch, &mut self.epoch_change, cx);
+        self.clients.carry_hold_into(epoch, &mut self.epoch_change, cx);
 
         // Clients are shown the epoch's first zxid, as by Apache's leader, unless they have seen more of the epoch
         // already. That zxid carries no transaction.

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! For clients this is an election that starts early: they wait in the same hold (`clients/hold.rs`), and if the plan
-//! fails, they go on waiting for the election. An observer that learns from a follower goes the same way right behind
+//! fails, they go on waiting for the election. An observer that learns from a follower goes the same way right after
 //! it, and may have to dial more than once.
 //!
 //! To Apache's members that PING is one like any other. They lose their leader, disconnect their clients and vote, and

@@ -1,5 +1,5 @@
 //! A leader dials both ports of each ringkeeper voter now and then (`zab/links.md`, rule P5). A follower only dials
-//! out, so a firewall in front of it would otherwise show when that follower is elected. A check sends nothing.
+//! out, so a firewall in front of it would show only when that follower is elected. A check sends nothing.
 
 use std::collections::BTreeMap;
 

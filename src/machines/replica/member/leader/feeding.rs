@@ -9,7 +9,7 @@ use crate::replica::member::handlers::SyncHandler;
 use crate::replica::member::role::Master;
 
 impl SyncHandler<'_> {
-    /// Sends `server` everything behind `learner_last`, its last transaction.
+    /// Sends `server` everything after `learner_last`, its last transaction.
     pub fn synchronize(
         &mut self,
         link: LinkId,
@@ -76,7 +76,7 @@ impl SyncHandler<'_> {
 
     /// No learner may take this server's memory (`zab/links.md`, "What a learner may cost").
     pub fn drop_costly_learners(&mut self, cx: &mut Context<'_>) {
-        // The backlog behind a synchronization may take half of a link's queue.
+        // The backlog after a synchronization may take half of a link's queue.
         let queue_bytes_max = 2 * self.ensemble.tuning.backlog_bytes_max;
         // A snapshot under way keeps the tree's old values alive. The reserve for those is as large as the tree's
         // limit.

@@ -126,7 +126,7 @@ impl LearnerSync {
 
 // Synchronizing one learner.
 impl LearnerSync {
-    /// Queues what a learner lacks behind `learner_last`. Returns the last zxid of that; `None` if there is no room for
+    /// Queues what a learner lacks after `learner_last`. Returns the last zxid of that; `None` if there is no room for
     /// another synchronization, and the link is closed.
     pub fn begin(
         &mut self,

@@ -33,7 +33,7 @@ use super::write_path::on_quorum;
 use crate::replica::restored_epoch::epoch_after_prepared;
 use crate::replica::{EpochFile, PeerEffect};
 
-/// Answers a client of this leader behind its earlier requests, once a quorum confirms that this server still leads.
+/// Answers a client of this leader after its earlier requests, once a quorum confirms that this server still leads.
 pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
     let entry = cx.core.answer_entry(origin, kind);
     cx.core.waiting.push_unconfirmed(entry);

@@ -217,7 +217,7 @@ impl LeaderConnection {
 
 /// A write, a `sync` or a handshake. A request for a lease is a REVALIDATE of the session 0.
 fn is_of_a_client(packet: &[u8]) -> bool {
-    // Behind the packet's type, its zxid and the length of its data.
+    // After the packet's type, its zxid and the length of its data.
     const SESSION_AT: usize = 4 + 8 + 4;
     let is = |kind: PacketKind| packet.starts_with(&kind.code().to_be_bytes());
     let is_handshake = || is(PacketKind::Revalidate) && !packet[SESSION_AT..].starts_with(&[0; 8]);

@@ -90,7 +90,7 @@ impl FollowHandler<'_> {
             || !has_session || self.clients.requests.is_superseded(session, Requester::Observer(link));
         if is_from_client && has_client_left() {
             // The session's client has left this observer. The leader cannot tell the clients of our observers from
-            // ours, so it would order this late request behind newer ones. As an unknown operation it is refused, and
+            // ours, so it would order this late request after newer ones. As an unknown operation it is refused, and
             // the observer gets that answer in the right order.
             request.op = OpCode::Error.code();
         }

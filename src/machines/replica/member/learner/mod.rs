@@ -51,11 +51,11 @@ impl Member {
         // Rule R1: an empty or prepared disk counts only if the election has let this server vote with it.
         let has_voted = self.ensemble.voting.election().has_vote() && settings.view.is_voter(settings.me);
         let is_data_trusted = self.data.origin(cx.core) == DataOrigin::Ensemble || has_voted;
-        let has_lineage = self.data.may_vote && disputed.is_none() && is_data_trusted;
+        let has_votable_data = self.data.may_vote && disputed.is_none() && is_data_trusted;
         let summary = Summary {
             accepted: self.data.epochs.accepted().0,
             current: self.data.epochs.current().0,
-            last: if has_lineage { cx.core.zxids.proposed } else { Zxid::NONE },
+            last: if has_votable_data { cx.core.zxids.proposed } else { Zxid::NONE },
             cannot_cut: self.ensemble.dialler.take_snapshot_request(),
             config_version: settings.view.version,
         };

@@ -16,7 +16,7 @@ use crate::replica::member::handlers::FollowHandler;
 pub struct Rejoin {
     /// The last commit that the leader or this follower knows of.
     committed: Zxid,
-    /// The proposals behind `committed` that the leader has sent again.
+    /// The proposals after `committed` that the leader has sent again.
     repeated: VecDeque<(Zxid, Bytes)>,
 }
 

@@ -20,7 +20,7 @@ use crate::replica::{EpochFile, Reload, ReloadResult};
 const REPLACED: &str = "this server's data is replaced";
 
 impl FollowHandler<'_> {
-    /// A part of the leader's snapshot. The last part replaces the state in memory, and may have packets behind it.
+    /// A part of the leader's snapshot. The last part replaces the state in memory, and may have packets after it.
     pub fn on_snapshot_bytes(
         &mut self,
         bytes: &[u8],

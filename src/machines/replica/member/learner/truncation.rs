@@ -23,15 +23,17 @@ impl FollowHandler<'_> {
         }
         let is_undone_in_memory = core.return_to(to, cx.out);
         if !is_undone_in_memory {
-            // The proposals were read at the start, so the shards have them too.
+            // The proposals were loaded from disk when the process started, so they have no undo record.
             return core.storage.request_reload(Reload::Through(to), cx.out);
         }
-        // The beginning of an epoch is no transaction, and may be committed behind `to`.
+        // `committed` may be an epoch's beginning, (epoch, 0), which is greater than `to` but no transaction. Tree and
+        // journal end at `to`, but the answers that waited for that beginning stay valid.
         let kept = to.max(core.zxids.committed);
         let dropped_answers = core.waiting.truncate_after(kept);
         let mut to_disconnect = self.clients.requests.on_truncated(kept, dropped_answers);
-        // These sessions have lost their createSession.
-        for truncated in core.truncate_sessions(&to_disconnect) {
+        // The sessions that have lost their createSession, except those whose connections end anyway.
+        let uncreated_sessions = core.truncate_sessions(&to_disconnect);
+        for truncated in uncreated_sessions {
             let was_local = self.ensemble.settings.local_sessions && core.sessions.ids.has_given(truncated.session);
             if was_local && mark("a truncated upgrade is repeated") {
                 self.clients.repeat_upgrade(&truncated, core);
@@ -42,8 +44,10 @@ impl FollowHandler<'_> {
         for origin in to_disconnect {
             core.answer_now(origin, AnswerKind::Hangup, cx.out);
         }
+        // A dropped proposal may have been a reconfig.
         self.ensemble.membership.read_logged(&self.ensemble.settings, core);
         self.ensemble.announce_members(cx.out);
+        // The recent proposals that this member keeps for future learners must not include the dropped ones.
         self.learner_sync.restart(to);
         self.truncate_journal(cx);
     }
@@ -57,7 +61,7 @@ impl FollowHandler<'_> {
         }
     }
 
-    /// The learner goes on with the packets behind TRUNC.
+    /// The learner goes on with the packets after TRUNC.
     pub fn finish_truncation(&mut self, cx: &mut Context<'_>) {
         if !cx.core.storage.failed {
             self.following.continue_from(cx.core.zxids.proposed);
