@@ -35,7 +35,7 @@ impl RoundTrip {
         if self.shortest_us.is_some_and(|shortest_us| took_us < shortest_us) {
             self.add_sample(took_us);
         }
-        self.recent_us = Some(match self.recent_us {
+        self.recent_us = Some(match self.recent_us.or(self.shortest_us) {
             Some(recent_us) if recent_us < took_us => recent_us + (took_us - recent_us) / RISE_DIVISOR,
             _ => took_us,
         });
@@ -76,6 +76,14 @@ mod tests {
         assert_eq!((round_trip.distance_ms(), round_trip.recent_us()), (40, Some(110_000)));
         round_trip.on_answer(12_000);
         assert_eq!((round_trip.distance_ms(), round_trip.recent_us()), (40, Some(12_000)));
+    }
+
+    #[test]
+    fn a_first_answer_from_a_long_queue_is_damped_too() {
+        let mut round_trip = RoundTrip::default();
+        round_trip.on_dial(0);
+        round_trip.on_answer(2_000_000);
+        assert_eq!(round_trip.recent_us(), Some(125_000));
     }
 
     #[test]
