@@ -1,7 +1,8 @@
 //! ringkeeper: a coordination service that Apache ZooKeeper's clients cannot tell from the original.
 //!
 //! This library has a blocking [`client`], and a server for [`testing`]. For an asynchronous client, use the crate
-//! `zookeeper-client`. Every released path is kept in later releases; the crates behind this one promise nothing.
+//! `zookeeper-client`. Every released path is kept in later releases; of the crates behind this one, only the documented
+//! items of `ringkeeper-client` have that promise.
 
 #[doc(hidden)]
 mod compatibility;
@@ -51,11 +52,13 @@ pub mod base {
 /// ```
 pub mod client {
     pub use ringkeeper_client::{
-        ANY_VERSION, Change, ChildrenPage, Client, ConnectArgs, Done, Error, Event, Lifetime, Login, NewNode, Node,
-        Options, Pending, Reconfig, Refusal, State, Status, Stores, Stream, Watch, WatchType, ask, field, http,
-        open_store, parse_address, pipelined, read_password, roll,
+        ANY_VERSION, Change, ChildrenPage, Client, ConnectArgs, Details, Done, Error, Event, EventKind, Keytab,
+        Lifetime, Login, NewNode, Node, Options, Pending, Reconfig, Refusal, State, Status, Store, Stores, TlsClient,
+        User, Watch, WatchType, open_store, parse_address, pipelined, read_password,
     };
-    pub use ringkeeper_wire::codec::extension::Details;
+
+    #[doc(hidden)]
+    pub use ringkeeper_client::{Stream, ask, field, http, roll};
 }
 
 /// A real server for your tests.

@@ -5,6 +5,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{multi_end, multi_header};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
+use super::handle::{BAD_PATH, Decode};
 use super::{Client, Error, Options, Pending};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -88,8 +89,15 @@ impl Change {
         }
     }
 
-    pub(super) fn encode(&self, w: &mut Writer<'_>, options: &Options) {
-        w.text(&options.server_path(self.path()));
+    /// `None` if the path is malformed.
+    pub(super) fn server_path(&self, options: &Options) -> Option<String> {
+        let is_sequential =
+            matches!(self, Change::Create(node) if node.is_sequential && node.lifetime != Lifetime::Container);
+        options.checked_server_path(self.path(), is_sequential)
+    }
+
+    pub(super) fn encode(&self, w: &mut Writer<'_>, server_path: &str) {
+        w.text(server_path);
         match self {
             Change::Create(node) => {
                 w.buffer(node.data.as_deref());
@@ -112,25 +120,35 @@ impl Client {
     /// Returns the path that the znode has got.
     pub fn create(&self, node: NewNode) -> Pending<String> {
         let change = Change::Create(node);
-        self.submit(change.op(), None, |w| change.encode(w, self.options()), created)
+        self.write(&change, created)
     }
 
     pub fn set(&self, path: &str, data: Option<Vec<u8>>, version: i32) -> Pending<Stat> {
         let change = Change::Set { path: path.to_owned(), data, version };
-        self.submit(change.op(), None, |w| change.encode(w, self.options()), |r, _| r.stat())
+        self.write(&change, |r, _| r.stat())
     }
 
     pub fn delete(&self, path: &str, version: i32) -> Pending<()> {
         let change = Change::Delete { path: path.to_owned(), version };
-        self.submit(change.op(), None, |w| change.encode(w, self.options()), |_, _| Ok(()))
+        self.write(&change, |_, _| Ok(()))
+    }
+
+    fn write<T>(&self, change: &Change, decode: Decode<T>) -> Pending<T> {
+        let Some(path) = change.server_path(self.options()) else { return self.refuse_path() };
+        self.submit(change.op(), None, |w| change.encode(w, &path), decode)
     }
 
     /// Makes all changes or none.
     pub fn multi(&self, changes: &[Change]) -> Pending<Result<Vec<Done>, Refusal>> {
+        let paths: Vec<String> = changes.iter().map_while(|change| change.server_path(self.options())).collect();
+        if paths.len() < changes.len() {
+            let index = (paths.len() as i64).to_be_bytes().to_vec();
+            return self.answered(Ok(index), |r, _| Ok(Err(Refusal { index: r.i64()? as usize, error: BAD_PATH })));
+        }
         let encode = |w: &mut Writer<'_>| {
-            for change in changes {
+            for (change, path) in changes.iter().zip(&paths) {
                 multi_header(w, change.op().code(), -1);
-                change.encode(w, self.options());
+                change.encode(w, path);
             }
             multi_end(w);
         };

@@ -1,4 +1,4 @@
-//! The thread of a session: finds a server, carries bytes, pings, and tells the listener of events.
+//! The thread of a session: finds a server, carries bytes, pings, and queues events for the listener.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,24 +6,22 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use mio::{Events, Interest, Poll, Token, Waker};
-use ringkeeper_wire::base::{PeerAddress, Xid};
+use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_wire::codec::frame;
-use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::dial::{self, Handshake};
-use super::session::{Session, request_frame};
-use super::{Error, Event, Options, Stream};
+use super::listener::{EventQueue, Listener, Task};
+use super::session::Session;
+use super::{Error, Options, Stream};
 
 /// The first and the longest pause after all servers were tried. The pause doubles each time.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-
-pub type Listener = Box<dyn FnMut(Event) + Send>;
 
 /// The state that the thread shares with the callers.
 pub struct Shared {
     pub options: Options,
     session: Mutex<Session>,
-    listener: Mutex<Listener>,
+    pub events: EventQueue,
     waker: Waker,
 }
 
@@ -32,21 +30,18 @@ impl Shared {
         self.session.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn listener(&self) -> MutexGuard<'_, Listener> {
-        self.listener.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn wake(&self) {
         // If this fails, the thread still wakes for its next ping.
         let _ = self.waker.wake();
     }
 
-    /// Changes the session, and tells the listener what came of it.
-    fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
+    /// Changes the session, and queues the resulting events. The session's lock keeps them in order.
+    pub fn update<T>(&self, change: impl FnOnce(&mut Session) -> T) -> T {
         let mut session = self.session();
-        let (result, events) = (change(&mut session), std::mem::take(&mut session.events));
-        drop(session);
-        events.into_iter().for_each(&mut *self.listener());
+        let result = change(&mut session);
+        for event in session.events.drain(..) {
+            self.events.push(Task::Deliver(event));
+        }
         result
     }
 }
@@ -54,6 +49,8 @@ impl Shared {
 pub struct Driver {
     shared: Arc<Shared>,
     poll: Poll,
+    /// In the order in which they are tried.
+    servers: Vec<PeerAddress>,
     /// Counts the attempts to connect, and so picks the next server.
     attempts: usize,
     backoff: Duration,
@@ -62,12 +59,13 @@ pub struct Driver {
 }
 
 impl Driver {
-    pub fn new(options: &Options, listener: Listener) -> Result<Driver, Error> {
+    pub fn new(options: &Options, servers: Vec<PeerAddress>, listener: Listener) -> Result<Driver, Error> {
         let poll = Poll::new().map_err(cannot_start)?;
         let waker = Waker::new(poll.registry(), Token(0)).map_err(cannot_start)?;
         let shared =
-            Shared { options: options.clone(), session: Mutex::default(), listener: Mutex::new(listener), waker };
-        Ok(Driver { shared: Arc::new(shared), poll, attempts: 0, backoff: BACKOFF.0, was_reachable: false })
+            Shared { options: options.clone(), session: Mutex::default(), events: EventQueue::default(), waker };
+        shared.events.push(Task::Replace(listener));
+        Ok(Driver { shared: Arc::new(shared), poll, servers, attempts: 0, backoff: BACKOFF.0, was_reachable: false })
     }
 
     /// Makes the first connection, on the caller's thread.
@@ -83,7 +81,15 @@ impl Driver {
 
     pub fn spawn(self, first: Option<Link>) -> Result<Arc<Shared>, Error> {
         let shared = self.shared.clone();
-        thread::Builder::new().name("client".to_owned()).spawn(move || self.run(first)).map_err(cannot_start)?;
+        let for_listener = shared.clone();
+        thread::Builder::new()
+            .name("listener".to_owned())
+            .spawn(move || for_listener.events.run())
+            .map_err(cannot_start)?;
+        if let Err(error) = thread::Builder::new().name("client".to_owned()).spawn(move || self.run(first)) {
+            shared.events.close();
+            return Err(cannot_start(error));
+        }
         Ok(shared)
     }
 
@@ -116,7 +122,8 @@ impl Driver {
 
     /// Tries each server once.
     fn try_all(&mut self) -> Result<Link, Error> {
-        let (servers, mut reasons) = (self.shared.options.servers.clone(), Vec::new());
+        let servers = self.servers.clone();
+        let mut reasons = Vec::new();
         for _ in &servers {
             let server = &servers[self.attempts % servers.len()];
             match self.try_one(server) {
@@ -136,6 +143,7 @@ impl Driver {
             dial::open(options, server, round, share.max(Duration::from_secs(1))).map_err(Error::Unreachable)?;
         let mut handshake = Handshake { stream, server };
         let request = self.shared.session().handshake(options);
+        let asked_at = Instant::now();
         let grant = handshake.request_session(&request);
         self.was_reachable |= !matches!(grant, Err(Error::Protocol(_)));
         let is_new = self.shared.session().status.server.is_none();
@@ -149,7 +157,7 @@ impl Driver {
             return Err(error);
         }
         let mut link = Link { stream: handshake.stream, input: Vec::new(), output: Vec::new() };
-        self.shared.update(|session| session.on_connected(&mut link.output));
+        self.shared.update(|session| session.on_connected(asked_at, &mut link.output));
         Ok(link)
     }
 
@@ -161,19 +169,22 @@ impl Driver {
         let (mut last_received, mut last_ping, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
         while !self.shared.session().is_ended() {
             if last_ping.elapsed() >= timeout / 4 {
-                request_frame(&mut link.output, Xid::PING.0, OpCode::Ping.code(), &[]);
                 last_ping = Instant::now();
+                self.shared.session().ping(last_ping, &mut link.output);
             }
             self.shared.session().send(&mut link.output);
             link.write()?;
-            if link.read(&self.shared)? {
+            let has_read = link.read(&self.shared)?;
+            let trust_left = self.shared.update(|session| session.review(Instant::now()));
+            if has_read {
                 last_received = Instant::now();
                 continue;
             }
             // The last third of the timeout is for finding another server.
             let silence_left = (timeout * 2 / 3).checked_sub(last_received.elapsed()).ok_or(ErrorKind::TimedOut)?;
-            match self.poll.poll(&mut events, Some(silence_left.min((timeout / 4).saturating_sub(last_ping.elapsed()))))
-            {
+            let until_ping = (timeout / 4).saturating_sub(last_ping.elapsed());
+            let pause = silence_left.min(until_ping).min(trust_left.unwrap_or(Duration::MAX));
+            match self.poll.poll(&mut events, Some(pause)) {
                 Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
                 _ => {}
             }

@@ -63,7 +63,7 @@ fn meaning(code: ErrorCode) -> &'static str {
         RuntimeInconsistency => "an earlier operation of the transaction has failed",
         MarshallingError => "the server cannot read the request",
         Unimplemented => "the server does not have this operation, or it is switched off",
-        BadArguments => "the server refuses the arguments, or its tree is full (RK2402 in its log)",
+        BadArguments => "a path or another argument is not valid, or the server's tree is full (RK2402 in its log)",
         UnknownSession | SessionExpired | SessionMoved => "the server does not have this session",
         NewConfigNoQuorum => "too few of the new members are connected and up to date",
         ReconfigInProgress => "another change of the members is under way",

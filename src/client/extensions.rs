@@ -48,26 +48,32 @@ impl Client {
     /// Up to `limit` children behind the name `after`, in the order of their names' bytes. Apache closes the connection
     /// at this request.
     pub fn children_page(&self, path: &str, after: &str, limit: usize, details: Details) -> Pending<ChildrenPage> {
-        let (path, limit) = (self.options().server_path(path).into(), i32::try_from(limit).unwrap_or(i32::MAX));
-        let asked = Page { path, after: after.into(), limit, details };
-        self.submit_as((OpCode::GetChildren2, Extension::ChildrenPage.code()), None, |w| asked.encode(w), page)
+        let limit = i32::try_from(limit).unwrap_or(i32::MAX);
+        self.at_path(path, |path| {
+            let asked = Page { path: path.into(), after: after.into(), limit, details };
+            self.submit_as((OpCode::GetChildren2, Extension::ChildrenPage.code()), None, |w| asked.encode(w), page)
+        })
     }
 
     /// Succeeds without a change if the znode exists. It must be neither sequential nor have a TTL.
     #[doc(hidden)]
     pub fn create_if_absent(&self, node: NewNode) -> Pending<()> {
-        let encode = |w: &mut Writer<'_>| Change::Create(node).encode(w, self.options());
+        let change = Change::Create(node);
+        let Some(path) = change.server_path(self.options()) else { return self.refuse_path() };
+        let encode = |w: &mut Writer<'_>| change.encode(w, &path);
         self.submit_as((OpCode::Create, Extension::CreateIfNotExists.code()), None, encode, |_, _| Ok(()))
     }
 
     /// Deletes a subtree of at most `limit` znodes in one transaction.
     #[doc(hidden)]
     pub fn delete_tree(&self, path: &str, limit: usize) -> Pending<()> {
-        let encode = |w: &mut Writer<'_>| {
-            w.text(&self.options().server_path(path));
-            w.i32(i32::try_from(limit).unwrap_or(i32::MAX));
-        };
-        self.submit_as((OpCode::Delete, Extension::RemoveRecursive.code()), None, encode, |_, _| Ok(()))
+        self.at_path(path, |path| {
+            let encode = |w: &mut Writer<'_>| {
+                w.text(&path);
+                w.i32(i32::try_from(limit).unwrap_or(i32::MAX));
+            };
+            self.submit_as((OpCode::Delete, Extension::RemoveRecursive.code()), None, encode, |_, _| Ok(()))
+        })
     }
 }
 

@@ -1,46 +1,68 @@
 //! The caller's side of a session, and of a request that is on its way.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::base::{ErrorCode, PeerAddress, SplitMix64};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
 use super::driver::{Driver, Shared};
+use super::listener::Task;
 use super::session::Request;
-use super::{Error, Event, Options, State, Status, Watch, WatchType};
+use super::{Error, Event, Options, Status, Watch, WatchType};
 
 /// Requests that [`pipelined`] has on their way. A server takes 1,000 from all its clients together.
 const WINDOW: usize = 128;
 /// How long the end of a session waits for the server.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// What a server answers to a write with a malformed path.
+pub(super) const BAD_PATH: Error = Error::Refused(ErrorCode::BadArguments);
+
 pub(super) type Decode<T> = fn(&mut Reader<'_>, &Options) -> Result<T, Malformed>;
 
-/// A session. Dropping it closes the session.
+/// A session. Dropping it closes the session. Threads can share it in an [`Arc`].
+///
+/// A request whose path lacks the leading slash, or has an empty name, fails with `BadArguments` and is not sent.
 pub struct Client {
     shared: Arc<Shared>,
 }
 
 impl Client {
     /// Waits for a session, at most `connect_timeout`. Fails at once if no server accepts a connection.
+    /// The servers are tried in random order, which spreads a fleet of clients over them.
     pub fn connect(options: &Options) -> Result<Client, Error> {
-        let mut driver = Driver::new(options, Box::new(drop))?;
+        Client::connect_to(shuffled_servers(options), options)
+    }
+
+    /// As [`Client::connect`], but tries the servers in the order of [`Options::servers`].
+    pub fn connect_in_order(options: &Options) -> Result<Client, Error> {
+        Client::connect_to(options.servers.clone(), options)
+    }
+
+    fn connect_to(servers: Vec<PeerAddress>, options: &Options) -> Result<Client, Error> {
+        let mut driver = Driver::new(options, servers, Box::new(drop))?;
         let link = driver.connect().map_err(|error| super::diagnosis::with_causes(error, options))?;
         Ok(Client { shared: driver.spawn(Some(link))? })
     }
 
     /// Looks for a server in the background, without end. `listener` is as in [`Client::listen`].
     pub fn start(options: &Options, listener: impl FnMut(Event) + Send + 'static) -> Result<Client, Error> {
-        Ok(Client { shared: Driver::new(options, Box::new(listener))?.spawn(None)? })
+        Ok(Client { shared: Driver::new(options, shuffled_servers(options), Box::new(listener))?.spawn(None)? })
     }
 
-    /// From now on `listener` gets all events. It runs on the session's thread, so it must not wait for an answer.
+    /// From now on `listener` gets all events, in order, on a thread of its own. It may block, and may call the client:
+    /// give it a [`Weak`](std::sync::Weak), or the client is never dropped. Events queue in memory while it is busy.
+    ///
+    /// Other threads get a reply only after the listener has handled the earlier events, unless the listener is more
+    /// than half a second behind.
     pub fn listen(&self, listener: impl FnMut(Event) + Send + 'static) {
-        *self.shared.listener() = Box::new(listener);
+        self.shared.events.push(Task::Replace(Box::new(listener)));
+        self.shared.events.catch_up(Duration::MAX);
     }
 
     pub fn options(&self) -> &Options {
@@ -48,12 +70,35 @@ impl Client {
     }
 
     pub fn status(&self) -> Status {
-        self.shared.session().status.clone()
+        // The session's thread may not have run since a pause of this process.
+        self.shared.update(|session| {
+            session.review(Instant::now());
+            session.status.clone()
+        })
     }
 
     /// The next connection will not have these watches. Returns those that the session had.
     pub fn forget_watches(&self, path: &str, which: WatchType) -> Vec<Watch> {
         self.shared.session().watches.remove(&self.options().server_path(path), which)
+    }
+
+    /// Makes a request with the server's form of `path`, if that path is well-formed.
+    pub(super) fn at_path<T>(&self, path: &str, request: impl FnOnce(String) -> Pending<T>) -> Pending<T> {
+        match self.options().checked_server_path(path, false) {
+            Some(server_path) => request(server_path),
+            None => self.refuse_path(),
+        }
+    }
+
+    pub(super) fn refuse_path<T>(&self) -> Pending<T> {
+        self.answered(Err(BAD_PATH), |_, _| Err(Malformed("a reply to no request")))
+    }
+
+    /// A request that is answered without a server.
+    pub(super) fn answered<T>(&self, result: Result<Vec<u8>, Error>, decode: Decode<T>) -> Pending<T> {
+        let (answer, receiver) = channel();
+        answer.send(result).expect("the receiver is alive");
+        Pending { receiver, decode, shared: self.shared.clone() }
     }
 
     pub(super) fn submit<T>(
@@ -90,10 +135,23 @@ impl Client {
     }
 }
 
+fn shuffled_servers(options: &Options) -> Vec<PeerAddress> {
+    let mut servers = options.servers.clone();
+    SplitMix64(ringkeeper_sys::random::seed()).shuffle(&mut servers);
+    servers
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Client").field(&self.status()).finish()
+    }
+}
+
 impl Drop for Client {
     fn drop(&mut self) {
         self.listen(drop);
-        if self.status().state != State::Connecting {
+        self.shared.events.close();
+        if self.shared.session().has_connection() {
             self.submit(OpCode::CloseSession, None, |_| {}, |_, _| Ok(())).wait_for(CLOSE_TIMEOUT);
         }
         self.shared.session().end(Error::Expired);
@@ -111,7 +169,9 @@ pub struct Pending<T> {
 
 impl<T> Pending<T> {
     pub fn wait(self) -> Result<T, Error> {
-        self.read(self.receiver.recv().unwrap_or(Err(Error::ConnectionLoss)))
+        let answer = self.receiver.recv().unwrap_or(Err(Error::ConnectionLoss));
+        self.shared.events.catch_up(Duration::MAX);
+        self.read(answer)
     }
 
     /// As [`Pending::wait`], but a znode that does not exist is `None`.
@@ -124,7 +184,10 @@ impl<T> Pending<T> {
 
     /// `None` if the answer has not come in time. The answer is given once.
     pub fn wait_for(&self, timeout: Duration) -> Option<Result<T, Error>> {
-        self.receiver.recv_timeout(timeout).ok().map(|answer| self.read(answer))
+        let began = Instant::now();
+        let answer = self.receiver.recv_timeout(timeout).ok()?;
+        self.shared.events.catch_up(timeout.saturating_sub(began.elapsed()));
+        Some(self.read(answer))
     }
 
     fn read(&self, answer: Result<Vec<u8>, Error>) -> Result<T, Error> {

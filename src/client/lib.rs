@@ -1,4 +1,5 @@
-//! A ZooKeeper client for the commands of the binary. It works with any server of the protocol.
+//! A blocking ZooKeeper client. It works with any server of the protocol, and the crate `ringkeeper` exports it as
+//! `ringkeeper::client`.
 //!
 //! A request leaves at once and returns a [`Pending`]; the caller waits when it needs the answer. A thread keeps the
 //! session: it pings, moves to another server when one fails, logs in again and sets the watches again.
@@ -11,7 +12,7 @@
 //!   words.rs            four-letter words             watches.rs   the watches to set again
 //!   error.rs            errors                        driver.rs    the thread
 //!   http.rs             a request to an AdminServer   slow.rs      its list of slow requests
-//!   roll.rs             which members are in step
+//!   roll.rs             which members are in step     listener.rs  the thread that delivers events
 //! ```
 //!
 //! Does not know: recipes or terminals.
@@ -24,9 +25,12 @@ mod driver;
 mod error;
 mod extensions;
 mod handle;
+#[doc(hidden)]
 pub mod http;
+mod listener;
 mod options;
 mod requests;
+#[doc(hidden)]
 pub mod roll;
 mod session;
 mod slow;
@@ -34,22 +38,35 @@ mod stores;
 mod stream;
 #[doc(hidden)]
 pub mod time_flags;
+#[doc(hidden)]
 pub mod undialable;
 mod watches;
 mod words;
 
-pub use args::{ConnectArgs, LoginArgs};
+pub use args::ConnectArgs;
 pub use change::{Change, Done, Lifetime, NewNode, Refusal};
-pub use diagnosis::why_no_answer;
-pub use dial::Handshake;
 pub use error::Error;
-pub use extensions::{Abilities, ChildrenPage};
+pub use extensions::ChildrenPage;
 pub use handle::{Client, Pending, pipelined};
 pub use options::{Login, Options, parse_address};
 pub use requests::{ANY_VERSION, Node, Reconfig};
+pub use ringkeeper_auth::sasl::{Keytab, User};
+pub use ringkeeper_auth::tls::{Client as TlsClient, Store};
+pub use ringkeeper_wire::base::{Acl, ErrorCode, Id, PeerAddress, Perms, SessionId, Stat, WallMs, Zxid};
+pub use ringkeeper_wire::codec::extension::Details;
+pub use ringkeeper_wire::codec::reply::EventKind;
 pub use session::{Event, State, Status};
-pub use slow::SlowRequest;
 pub use stores::{Stores, open_store, read_password};
-pub use stream::Stream;
 pub use watches::{Watch, WatchType};
-pub use words::{ask, field};
+
+// For the commands of the binary.
+#[doc(hidden)]
+pub use {
+    args::LoginArgs,
+    diagnosis::why_no_answer,
+    dial::Handshake,
+    extensions::Abilities,
+    slow::SlowRequest,
+    stream::Stream,
+    words::{ask, field},
+};

@@ -8,7 +8,7 @@ use ringkeeper_wire::base::{PeerAddress, path};
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Tried in this order; never empty.
+    /// Never empty.
     pub servers: Vec<PeerAddress>,
     /// The znode that the client sees as `/`. Empty for the real root.
     pub chroot: String,
@@ -61,6 +61,19 @@ impl Options {
     /// A client's path as the server knows it.
     pub fn server_path(&self, path: &str) -> String {
         if path == "/" && !self.chroot.is_empty() { self.chroot.clone() } else { format!("{}{path}", self.chroot) }
+    }
+
+    /// As [`Options::server_path`]; `None` if `path` is relative or has an empty name. The characters are left to the
+    /// server, because ClickHouse Keeper allows more of them.
+    pub(crate) fn checked_server_path(&self, path: &str, is_sequential: bool) -> Option<String> {
+        if !path.starts_with('/') || path.contains("//") {
+            return None;
+        }
+        if is_sequential {
+            // The server appends a number, so even "/" keeps its slash.
+            return Some(format!("{}{path}", self.chroot));
+        }
+        (path == "/" || !path.ends_with('/')).then(|| self.server_path(path))
     }
 
     /// A server's path as the client knows it. A path outside the chroot stays as it is.

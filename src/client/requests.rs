@@ -39,7 +39,7 @@ pub struct Reconfig {
 
 impl Client {
     pub fn get(&self, path: &str, watch: bool) -> Pending<Node> {
-        self.read(OpCode::GetData, self.options().server_path(path), watch.then_some(Watch::Data), node)
+        self.at_path(path, |path| self.read(OpCode::GetData, path, watch.then_some(Watch::Data), node))
     }
 
     /// The members, whatever the chroot is.
@@ -49,13 +49,14 @@ impl Client {
 
     /// The watch is set on a znode that does not exist, too.
     pub fn stat(&self, path: &str, watch: bool) -> Pending<Stat> {
-        self.read(OpCode::Exists, self.options().server_path(path), watch.then_some(Watch::Data), |r, _| r.stat())
+        self.at_path(path, |path| self.read(OpCode::Exists, path, watch.then_some(Watch::Data), |r, _| r.stat()))
     }
 
     /// The names come in no order.
     pub fn children(&self, path: &str, watch: bool) -> Pending<(Vec<String>, Stat)> {
-        let path = self.options().server_path(path);
-        self.read(OpCode::GetChildren2, path, watch.then_some(Watch::Child), |r, _| Ok((strings(r)?, r.stat()?)))
+        self.at_path(path, |path| {
+            self.read(OpCode::GetChildren2, path, watch.then_some(Watch::Child), |r, _| Ok((strings(r)?, r.stat()?)))
+        })
     }
 
     pub fn acl(&self, path: &str) -> Pending<(Vec<Acl>, Stat)> {
@@ -91,13 +92,14 @@ impl Client {
 
     /// Sets a watch that stays. It does not tell of changes that happen between two connections.
     pub fn add_watch(&self, path: &str, is_recursive: bool) -> Pending<()> {
-        let path = self.options().server_path(path);
-        let watch = (path.clone(), if is_recursive { Watch::Recursive } else { Watch::Persistent });
-        let encode = |w: &mut Writer<'_>| {
-            w.text(&path);
-            w.i32(is_recursive.into());
-        };
-        self.submit(OpCode::AddWatch, Some(watch), encode, |_, _| Ok(()))
+        self.at_path(path, |path| {
+            let watch = (path.clone(), if is_recursive { Watch::Recursive } else { Watch::Persistent });
+            let encode = |w: &mut Writer<'_>| {
+                w.text(&path);
+                w.i32(is_recursive.into());
+            };
+            self.submit(OpCode::AddWatch, Some(watch), encode, |_, _| Ok(()))
+        })
     }
 
     pub fn remove_watches(&self, path: &str, which: WatchType) -> Pending<()> {
@@ -149,11 +151,13 @@ impl Client {
         rest: impl FnOnce(&mut Writer<'_>),
         decode: Decode<T>,
     ) -> Pending<T> {
-        let encode = |w: &mut Writer<'_>| {
-            w.text(&self.options().server_path(path));
-            rest(w);
-        };
-        self.submit(op, None, encode, decode)
+        self.at_path(path, |path| {
+            let encode = |w: &mut Writer<'_>| {
+                w.text(&path);
+                rest(w);
+            };
+            self.submit(op, None, encode, decode)
+        })
     }
 }
 

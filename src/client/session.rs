@@ -18,8 +18,10 @@ const XID_SET_WATCHES: i32 = -8;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum State {
+    /// There is no connection, or its server has not answered in time. The session may have ended.
     #[default]
     Connecting,
+    /// A server has answered a request that was sent within the last two thirds of the session timeout.
     Connected,
     /// Connected to a server that has no quorum.
     ReadOnly,
@@ -98,6 +100,11 @@ pub struct Session {
     /// The id and the password with which the session moves on. A read-only server's session cannot move.
     credentials: Option<(SessionId, Vec<u8>)>,
     is_read_only: bool,
+    /// When the newest answered request of this connection was made; `None` without a connection. The time of the
+    /// answer proves nothing: it may have waited in the socket while this process was paused.
+    confirmed_at: Option<Instant>,
+    /// When each unanswered ping was made.
+    pings: VecDeque<Instant>,
     last_zxid: Zxid,
     xid: i32,
     /// The records of the auth requests that have succeeded.
@@ -155,8 +162,8 @@ impl Session {
         (self.credentials, self.status.server) = (None, None);
     }
 
-    /// The connection is ready. Identities and watches go before all requests.
-    pub fn on_connected(&mut self, out: &mut Vec<u8>) {
+    /// The connection is ready. Identities and watches go before all requests. `asked_at`: when the handshake began.
+    pub fn on_connected(&mut self, asked_at: Instant, out: &mut Vec<u8>) {
         let auths = self.auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));
         let watches =
             self.watches.requests(self.last_zxid).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
@@ -164,7 +171,28 @@ impl Session {
             request_frame(out, xid, op.code(), &record);
             self.sent.push_back((xid, None));
         }
-        self.enter(if self.is_read_only { State::ReadOnly } else { State::Connected });
+        self.confirmed_at = Some(asked_at);
+        self.review(asked_at);
+    }
+
+    pub fn has_connection(&self) -> bool {
+        self.confirmed_at.is_some()
+    }
+
+    /// Brings the state up to date. Returns for how much longer the session counts as connected, if it does.
+    pub fn review(&mut self, now: Instant) -> Option<Duration> {
+        let left = (self.confirmed_at? + self.status.timeout * 2 / 3).checked_duration_since(now);
+        self.enter(match left {
+            None => State::Connecting,
+            Some(_) if self.is_read_only => State::ReadOnly,
+            Some(_) => State::Connected,
+        });
+        left
+    }
+
+    pub fn ping(&mut self, now: Instant, out: &mut Vec<u8>) {
+        request_frame(out, Xid::PING.0, OpCode::Ping.code(), &[]);
+        self.pings.push_back(now);
     }
 
     /// Appends the requests that wait.
@@ -181,7 +209,11 @@ impl Session {
         let mut r = Reader::new(payload);
         let (xid, zxid, code) = (r.i32()?, r.zxid()?, r.i32()?);
         match Xid(xid) {
-            Xid::PING => return Ok(()),
+            Xid::PING => {
+                let asked_at = self.pings.pop_front().filter(|_| code == 0);
+                self.confirmed_at = self.confirmed_at.max(asked_at);
+                return Ok(());
+            }
             Xid::NOTIFICATION => return self.on_event(r, zxid, options),
             _ => {}
         }
@@ -194,6 +226,9 @@ impl Session {
         }
         let Some(mut request) = request else { return Ok(()) };
         self.last_zxid = self.last_zxid.max(zxid);
+        if result.is_ok() && request.op != OpCode::Auth {
+            self.confirmed_at = self.confirmed_at.max(Some(request.since));
+        }
         match (request.op, request.watch.take(), &result) {
             (OpCode::Auth, _, Ok(_)) => self.auths.push(request.record.clone()),
             (OpCode::Exists, Some((path, _)), Err(Error::Refused(ErrorCode::NoNode))) => {
@@ -220,6 +255,8 @@ impl Session {
 
     /// A write that was on its way fails, because it may have been done. A read is repeated once.
     pub fn on_lost(&mut self, now: Instant) {
+        self.confirmed_at = None;
+        self.pings.clear();
         self.enter(State::Connecting);
         for request in self.sent.drain(..).rev().filter_map(|(_, request)| request) {
             if request.is_repeated || request.op.goes_to_replica() && request.op != OpCode::Sync {
@@ -244,7 +281,7 @@ impl Session {
     }
 
     fn enter(&mut self, state: State) {
-        if !self.is_ended() {
+        if !self.is_ended() && self.status.state != state {
             self.status.state = state.clone();
             self.events.push(Event::State(state));
         }
@@ -301,6 +338,26 @@ mod tests {
         assert_eq!(out, [0, 0, 0, 8, 0, 0, 0, 3, 0, 0, 0, 4]);
         session.on_lost(Instant::now());
         assert_eq!(read.try_recv(), Ok(Err(Error::ConnectionLoss)));
+    }
+
+    #[test]
+    fn an_answer_confirms_the_session_only_as_of_its_request() {
+        let began = Instant::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        let options = Options::new("a").unwrap();
+        let pong = [&Xid::PING.0.to_be_bytes()[..], &[0; 12]].concat();
+        let mut session = Session::default();
+        session.status.timeout = Duration::from_secs(9);
+        session.on_connected(at(0), &mut Vec::new());
+        session.ping(at(2), &mut Vec::new());
+        assert_eq!(session.review(at(5)), Some(Duration::from_secs(1)));
+        // The process was paused, and finds the old answer in its socket.
+        session.on_frame(&pong, &options).unwrap();
+        assert_eq!(session.review(at(9)), None);
+        session.ping(at(9), &mut Vec::new());
+        session.on_frame(&pong, &options).unwrap();
+        assert_eq!(session.review(at(10)), Some(Duration::from_secs(5)));
+        assert_eq!(session.events, [State::Connected, State::Connecting, State::Connected].map(Event::State));
     }
 
     #[test]

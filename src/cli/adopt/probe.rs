@@ -70,10 +70,12 @@ impl Probe<'_> {
 
     /// `None` if the server gives no clear answer.
     pub fn requires_login(&self) -> Option<bool> {
-        (0..3).find_map(|_| match Client::connect(&self.options).and_then(|client| client.stat("/", false).wait()) {
-            Err(Error::Login(_) | Error::Refused(ErrorCode::SessionClosedRequireAuth)) => Some(true),
-            Ok(_) | Err(Error::Refused(_)) => Some(false),
-            Err(_) => None,
+        (0..3).find_map(|_| {
+            match Client::connect_in_order(&self.options).and_then(|client| client.stat("/", false).wait()) {
+                Err(Error::Login(_) | Error::Refused(ErrorCode::SessionClosedRequireAuth)) => Some(true),
+                Ok(_) | Err(Error::Refused(_)) => Some(false),
+                Err(_) => None,
+            }
         })
     }
 

@@ -49,7 +49,7 @@ pub fn begin(config: &Config, users: &[String], is_new: bool) -> Result<(), Refu
 }
 
 fn close_root(options: &Options, acl: &[Acl], since_ms: i64) -> Result<(), Error> {
-    let client = Client::connect(options)?;
+    let client = Client::connect_in_order(options)?;
     match client.children("/", false).wait() {
         // The volume is new, and the tree is older. Anonymous clients may depend on it.
         Ok((names, root)) if root.aversion == 0 && has_older(&client, &names, since_ms) => {

@@ -49,7 +49,7 @@ pub fn check_same_ensemble(client: &Client, admin: &AdminAddress) -> Result<Prov
 /// For a command that needs no session of its own. Errors: it is not proven.
 pub fn check_without_session(options: &Options, admin: &AdminAddress) -> Result<Provenance, String> {
     let options = &Options { chroot: String::new(), ..probing(options) };
-    match Client::connect(options) {
+    match Client::connect_in_order(options) {
         Ok(client) => check_same_ensemble(&client, admin),
         Err(why) => check_address(options, admin, Identity::ask(options, admin)?, &why.to_string()),
     }

@@ -114,7 +114,7 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub fn connect(shell: &'a Shell, path: String) -> Outcome<Target<'a>> {
-        let client = Rc::new(Client::connect(&Options { chroot: String::new(), ..shell.options.clone() })?);
+        let client = Rc::new(Client::connect_in_order(&Options { chroot: String::new(), ..shell.options.clone() })?);
         Ok(Target { shell, client, path, depth: None, only_missing: false })
     }
 

@@ -74,7 +74,7 @@ impl EnsembleClient {
     pub fn ask<T>(&mut self, request: impl FnOnce(&Client) -> Result<T, Error>) -> Result<T, Error> {
         let servers = self.options.servers.iter().chain(self.addresses.values()).cloned().collect();
         let options = Options { servers, ..self.options.clone() };
-        let session = self.session.take().map_or_else(|| Client::connect(&options), Ok)?;
+        let session = self.session.take().map_or_else(|| Client::connect_in_order(&options), Ok)?;
         let answer = request(&session);
         self.session = matches!(answer, Ok(_) | Err(Error::Refused(_))).then_some(session);
         answer
@@ -133,7 +133,10 @@ impl EnsembleClient {
         let unknown = self.options.servers.iter().filter(|it| !is_unique(&listed, it) && !self.ids.contains_key(it));
         // A session's id begins with that of the server that has given it.
         let found: Vec<_> = at_once(&unknown.collect::<Vec<_>>(), |server| {
-            Some(((*server).clone(), Client::connect(&self.options_for(server)).ok()?.status().session.server()))
+            Some((
+                (*server).clone(),
+                Client::connect_in_order(&self.options_for(server)).ok()?.status().session.server(),
+            ))
         });
         self.ids.extend(found.into_iter().flatten());
         self.addresses = client_ports(members, &self.options, &self.ids);

@@ -51,7 +51,7 @@ impl Shell {
         }
         match &*session {
             Some(client) => Ok(client.clone()),
-            None => Ok(session.insert(Rc::new(Client::connect(&self.options)?)).clone()),
+            None => Ok(session.insert(Rc::new(Client::connect_in_order(&self.options)?)).clone()),
         }
     }
 

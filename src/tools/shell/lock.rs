@@ -63,7 +63,7 @@ pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
         return Ok(());
     }
     let _catch = SignalGuard::all();
-    let mut contender = Contender::new(Client::connect(&shell.options)?, &path, &args.claim, "lock-");
+    let mut contender = Contender::new(Client::connect_in_order(&shell.options)?, &path, &args.claim, "lock-");
     match contender.run(args.wait.map(|wait| Instant::now() + wait))? {
         End::Program(outcome) => outcome,
         End::Lost(why) => {
@@ -78,7 +78,7 @@ pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
         return Ok(());
     }
     let _catch = SignalGuard::all();
-    let mut client = Client::connect(&shell.options)?;
+    let mut client = Client::connect_in_order(&shell.options)?;
     loop {
         match Contender::new(client, &path, claim, "latch-").run(None) {
             Ok(End::Program(outcome)) => return outcome,

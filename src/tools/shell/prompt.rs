@@ -112,7 +112,7 @@ fn perform(shell: &mut Shell, line: Option<PromptLine>, base: CommonFlags) -> Ou
 
 /// The old session stays if there is no new one.
 fn switch(shell: &mut Shell, options: Options) -> Outcome {
-    shell.session.replace(Some(Rc::new(Client::connect(&options)?)));
+    shell.session.replace(Some(Rc::new(Client::connect_in_order(&options)?)));
     shell.options = options;
     Ok(())
 }

@@ -70,7 +70,7 @@ impl Events {
 pub fn reconnect(options: &Options) -> Outcome<Client> {
     loop {
         signals::check()?;
-        match Client::connect(options) {
+        match Client::connect_in_order(options) {
             Err(Error::Unreachable(_) | Error::Expired) => sleep(Duration::from_millis(500)),
             connected => return Ok(connected?),
         }
@@ -87,7 +87,7 @@ struct Feed {
 
 impl Feed {
     fn open(shell: &Shell, subject: &Subject) -> Outcome<Feed> {
-        let (path, client) = (shell.path(&subject.path)?, Client::connect(&shell.options)?);
+        let (path, client) = (shell.path(&subject.path)?, Client::connect_in_order(&shell.options)?);
         let feed = Feed { events: Events::of(&client), client, path, is_recursive: subject.recursive };
         feed.arm()?;
         note(&format!("Watching {}. Ctrl-C ends it.", feed.path));

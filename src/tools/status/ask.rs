@@ -73,7 +73,7 @@ impl Srvr {
 /// Opens a session, and closes it. Returns the low byte of the server's id, and the list of members.
 pub fn session(options: &Options, server: &PeerAddress) -> Result<(u8, Option<View>), Error> {
     in_time(options, server, |options, _| {
-        let session = Client::connect(options)?;
+        let session = Client::connect_in_order(options)?;
         Ok((session.status().session.server(), read_list(&session)?))
     })
 }

@@ -54,7 +54,7 @@ impl Location {
                 let (hosts, path) =
                     parts.ok_or_else(|| Kind::Usage.because(format!("{text}: write zk://HOST:PORT/PATH")))?;
                 let Options { servers, chroot, .. } = Options::new(hosts).map_err(|why| Kind::Usage.because(why))?;
-                let client = Client::connect(&Options { servers, chroot, ..shell.options.clone() })?;
+                let client = Client::connect_in_order(&Options { servers, chroot, ..shell.options.clone() })?;
                 Location::Znodes(Rc::new(client), resolve("/", path)?)
             }
             _ => Location::Znodes(shell.client()?, shell.path(text)?),

@@ -1,0 +1,98 @@
+//! The thread that calls the user's listener, so that no listener can delay a ping.
+
+use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::{Duration, Instant};
+
+use super::Event;
+
+/// Nobody waits for a listener that is further behind. It may itself be waiting for the caller.
+const LAG_MAX: Duration = Duration::from_millis(500);
+
+pub type Listener = Box<dyn FnMut(Event) + Send>;
+
+pub enum Task {
+    Deliver(Event),
+    /// This listener gets the events that follow.
+    Replace(Listener),
+}
+
+#[derive(Default)]
+pub struct EventQueue {
+    state: Mutex<QueueState>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct QueueState {
+    /// Each task with the time at which it was queued.
+    tasks: VecDeque<(Instant, Task)>,
+    /// When the task that is running now was queued.
+    running: Option<Instant>,
+    thread: Option<ThreadId>,
+    is_closed: bool,
+}
+
+impl EventQueue {
+    fn state(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn push(&self, task: Task) {
+        self.state().tasks.push_back((Instant::now(), task));
+        self.changed.notify_all();
+    }
+
+    /// No further task begins, and the thread ends.
+    pub fn close(&self) {
+        self.state().is_closed = true;
+        self.changed.notify_all();
+    }
+
+    /// Waits until the tasks that are queued now are done, but no longer than `timeout`. The listener does not wait for
+    /// itself.
+    pub fn catch_up(&self, timeout: Duration) {
+        let began = Instant::now();
+        let mut state = self.state();
+        while let Some(oldest) = state.running.or(state.tasks.front().map(|(queued, _)| *queued)) {
+            let left = LAG_MAX.saturating_sub(oldest.elapsed()).min(timeout.saturating_sub(began.elapsed()));
+            let is_listener = state.thread == Some(thread::current().id());
+            if oldest > began || left.is_zero() || is_listener || state.is_closed {
+                return;
+            }
+            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    /// The body of the thread.
+    pub fn run(&self) {
+        self.state().thread = Some(thread::current().id());
+        let mut listener: Listener = Box::new(drop);
+        while let Some(task) = self.next_task() {
+            match task {
+                Task::Replace(new) => listener = new,
+                // The panic hook reports a panic. Later events may still tell of a lost session.
+                Task::Deliver(event) => drop(catch_unwind(AssertUnwindSafe(|| listener(event)))),
+            }
+        }
+        // A listener's destructor is user code too, so it runs here, and without the lock.
+        let unused = std::mem::take(&mut self.state().tasks);
+        drop(unused);
+    }
+
+    fn next_task(&self) -> Option<Task> {
+        let mut state = self.state();
+        state.running = None;
+        self.changed.notify_all();
+        while !state.is_closed {
+            if let Some((queued, task)) = state.tasks.pop_front() {
+                state.running = Some(queued);
+                return Some(task);
+            }
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        None
+    }
+}
