@@ -23,9 +23,10 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
     let mut rows = Vec::new();
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interface")).unwrap() {
-        let release = entry.unwrap().path();
-        if release.is_dir() && !release.ends_with("__pycache__") {
-            for line in fs::read_to_string(release.join(format!("{list}.tsv"))).unwrap().lines() {
+        // A release has only the rows that it adds, and no file if it adds none.
+        let additions = entry.unwrap().path().join(format!("{list}.tsv"));
+        if additions.exists() {
+            for line in fs::read_to_string(additions).unwrap().lines() {
                 let mut cells = line.split('\t');
                 rows.push(std::array::from_fn(|_| cells.next().unwrap_or("").to_owned()));
             }

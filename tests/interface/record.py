@@ -143,7 +143,8 @@ def main(source: Path, folder: Path) -> None:
     for name, lines in lists.items():
         known = {line for file in folder.parent.glob(f"*/{name}.tsv") for line in file.read_text().splitlines()}
         new = [line for line in map(str.rstrip, lines) if line not in known]
-        (folder / f"{name}.tsv").write_text("".join(f"{line}\n" for line in new))
+        if new:
+            (folder / f"{name}.tsv").write_text("".join(f"{line}\n" for line in new))
         print(f"{name}: {len(lines)}, {len(new)} new")
 
 
