@@ -1,19 +1,11 @@
-//! The public library of 0.2.0. Written by generate.py; never edit it.
+//! What 0.2.0 adds to the public library. Written by generate.py; never edit it.
 
 #[rustfmt::skip]
-mod admin;
-#[rustfmt::skip]
 mod base;
-#[rustfmt::skip]
-mod bench;
-#[rustfmt::skip]
-mod client;
 #[rustfmt::skip]
 mod codec;
 #[rustfmt::skip]
 mod config;
-#[rustfmt::skip]
-mod console;
 #[rustfmt::skip]
 mod control;
 #[rustfmt::skip]
@@ -23,21 +15,15 @@ mod journal;
 #[rustfmt::skip]
 mod mail;
 #[rustfmt::skip]
-mod operate;
-#[rustfmt::skip]
 mod prep;
 #[rustfmt::skip]
 mod replica;
 #[rustfmt::skip]
 mod runtime;
 #[rustfmt::skip]
-mod sasl;
-#[rustfmt::skip]
 mod session;
 #[rustfmt::skip]
 mod shard;
-#[rustfmt::skip]
-mod shell;
 #[rustfmt::skip]
 mod sim;
 #[rustfmt::skip]
@@ -46,7 +32,5 @@ mod snapshot;
 mod tls;
 #[rustfmt::skip]
 mod tree;
-#[rustfmt::skip]
-mod watch;
 #[rustfmt::skip]
 mod zab;

@@ -2,7 +2,6 @@
 
 use crate::exact::*;
 
-use ringkeeper::prep as _;
 use ringkeeper::prep::Prep as _;
 const _: () = { fn f<'j>(it: ringkeeper::prep::Prep<'j>) { let _: Is<&'j ringkeeper::tree::Tree> = of(&raw const it.tree); } };
 const _: () = { fn f<'j>(it: ringkeeper::prep::Prep<'j>) { let _: Is<&'j ringkeeper::prep::Rules> = of(&raw const it.rules); } };
@@ -13,8 +12,3 @@ const _: () = { fn f<'any, 'a, 'this>(a0: &'this ringkeeper::prep::Prep<'any>, a
 const _: () = { fn f<'any, 'this>(a0: &'this ringkeeper::prep::Prep<'any>, a1: &str) -> Is<std::result::Result<ringkeeper::codec::txn::Txn<'static>, ringkeeper::base::ErrorCode>> { call2(a0, a1, <ringkeeper::prep::Prep<'any>>::delete_container) } };
 const _: () = { fn f<'any, 'this>(a0: &'this ringkeeper::prep::Prep<'any>, a1: String) -> Is<std::result::Result<ringkeeper::codec::txn::Txn<'static>, ringkeeper::base::ErrorCode>> { call2(a0, a1, <ringkeeper::prep::Prep<'any>>::reconfig) } };
 const _: () = { fn f<'j>(it: Is<ringkeeper::prep::Prep<'j>>) -> Is<impl ?Sized + Unpin> { it } };
-use ringkeeper::prep::Rules as _;
-const _: () = { fn f(it: ringkeeper::prep::Rules) { let _: Is<ringkeeper::tree::auth::AuthRules> = of(&raw const it.auth); } };
-const _: () = { fn f(it: ringkeeper::prep::Rules) { let _: Is<bool> = of(&raw const it.extended_types); } };
-const _: () = { fn f(it: ringkeeper::prep::Rules) { let _: Is<bool> = of(&raw const it.enforce_quota); } };
-const _: () = { fn f(it: Is<ringkeeper::prep::Rules>) -> Is<impl ?Sized + Clone + Send + Sync + Unpin + std::fmt::Debug + std::panic::RefUnwindSafe + std::panic::UnwindSafe> { it } };
