@@ -20,6 +20,15 @@ impl Ensemble {
         }
     }
 
+    /// Whether a learner's requests end at an Apache leader, directly or through an observer master.
+    pub fn forwards_to_apache(&self, learner: &Learner) -> bool {
+        let leader = self.voting.leader();
+        let is_via_master = learner.leader() != leader;
+        let is_mixed = learner.terms().is_some_and(|terms| terms.is_mixed);
+        learner.leader_ability() == Ability::PlainZab
+            || (is_via_master && is_mixed && self.voting.votes_like_apache(leader))
+    }
+
     /// Whether a member that may have no link to this leader runs Apache, judged by its last vote.
     fn has_voted_as_apache(&self, member: ServerId) -> bool {
         // A ringkeeper's vote looks like Apache's until it has the ensemble's identity. So a vote counts only if its

@@ -93,8 +93,7 @@ impl FollowHandler<'_> {
             tracing::debug!(%session, "a client's identities are too long for the leader: its connection is closed");
             return cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
         }
-        if self.ensemble.tuning.exceeds_apache_limit(body)
-            && self.following.learner.leader_ability() == Ability::PlainZab
+        if self.ensemble.tuning.exceeds_apache_limit(body) && self.ensemble.forwards_to_apache(&self.following.learner)
         {
             if let Some(left_out) = cx.core.telemetry.session_log.allow(cx.now.mono) {
                 tracing::warn!(
