@@ -44,6 +44,7 @@ async fn clients_are_served_and_the_reader_hears_what_it_has_missed() {
     assert!(told >= counted && told + warnings >= UNKNOWN_KEYS, "{told} told, {counted} counted, {warnings} read");
     server.signal(Signal::TERM);
     assert!(lines.any(|line| line.contains("stopping")), "the last lines are written");
+    assert!(lines.any(|line| line.contains("stopped")), "a clean end says so");
     assert!(server.wait_for_end(TIMEOUT).success());
 }
 

@@ -218,9 +218,17 @@ impl Draft {
 
     fn fall_back(&mut self, key: &Key, setting: &Setting, wanted: &str) {
         let default = if key.default.is_empty() { "its default" } else { key.default };
-        let text = format!("{}={} is not {wanted}; {default} is used instead", setting.key, setting.shown());
+        let text = format!("{}={} is not {wanted}; {default} {FALLBACK}", setting.key, setting.shown());
         self.warn(&setting.place, text);
     }
+}
+
+/// Ends the warning of an unusable value, after a semicolon and the default.
+pub const FALLBACK: &str = "is used instead";
+
+/// A warning without its clause on the default.
+pub fn without_fallback(warning: &str) -> &str {
+    warning.strip_suffix(FALLBACK).and_then(|rest| rest.rsplit_once("; ")).map_or(warning, |(cause, _)| cause)
 }
 
 fn example(key: &Key) -> String {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::draft::without_fallback;
 use super::{ClientConfig, Config, EffectiveSetting, NoticeLevel, Nowhere, Place, Request, Setting, assemble};
 
 /// None of them has to be the same on all members, and none holds a secret.
@@ -97,7 +98,7 @@ impl Config {
         let tuned = assemble(&request, &Nowhere).map_err(|error| error.to_string())?;
         let mut warnings = tuned.warnings.iter().filter(|notice| notice.level == NoticeLevel::Warning);
         if let Some(doubt) = warnings.find(|notice| notice.place != Some(Place::BuiltIn)) {
-            return Err(doubt.to_string());
+            return Err(without_fallback(&doubt.to_string()).to_owned());
         }
         let mut config = self.with_live(tuned);
         for setting in &mut config.effective {
@@ -181,6 +182,12 @@ mod tests {
             assert_eq!((&reloaded.config, reloaded.taken.len(), reloaded.waiting.len()), (&new, 1, 0), "{key}");
             assert_eq!(new.reloaded(&running).unwrap().config, running, "{key} is taken out again");
         }
+    }
+
+    #[test]
+    fn a_refused_reload_names_no_default() {
+        let why = Config::default_for_dev().reloaded(&with("snapCount", "many").unwrap()).err().unwrap();
+        assert!(why.contains("snapCount=many") && !why.contains("instead"), "{why}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ use ringkeeper_state::words::Whitelist;
 use ringkeeper_wire::base::{ErrorCode, limits, saved};
 
 use super::assemble::Outside;
+use super::draft::FALLBACK;
 use super::draft::{Draft, Setting};
 use super::ensemble::{Role, parse_port};
 use super::error::{ConfigError, ConfigErrorKind, ConfigResult};
@@ -104,7 +105,7 @@ pub(super) fn jute_max_buffer(draft: &mut Draft, setting: &Setting) -> ConfigRes
         }
         None => {
             let default = draft.config.client.jute_max_buffer_bytes;
-            let text = format!("{}={} is not a number of bytes; {default} is used instead", setting.key, setting.value);
+            let text = format!("{}={} is not a number of bytes; {default} {FALLBACK}", setting.key, setting.value);
             draft.warn(&setting.place, text);
             Ok(())
         }

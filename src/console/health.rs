@@ -10,6 +10,7 @@ use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Report, SurveyKind};
 use ringkeeper_state::tree::Quantity;
 use ringkeeper_wire::base::Perms;
+use ringkeeper_wire::phrases::PLANNED_HANDOVER;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -126,8 +127,8 @@ fn flapping(observed: &Observations<'_>) -> Verdict {
 
 fn elections(observed: &Observations<'_>) -> Verdict {
     let replica = &observed.report.replica;
-    let count =
-        replica.member.as_ref()?.elections.iter().filter(|it| it.began.0 > replica.now_wall.0 - HOUR_MS).count();
+    let unplanned = replica.member.as_ref()?.elections.iter().filter(|it| &*it.cause != PLANNED_HANDOVER);
+    let count = unplanned.filter(|it| it.began.0 > replica.now_wall.0 - HOUR_MS).count();
     Some((count > 4, format!("{count} in the last hour")))
 }
 

@@ -20,3 +20,6 @@ pub const FIELD_TOO_LONG: &str = "a field is longer than jute.maxbuffer can allo
 
 /// Begins a line of a leader's `srvr`, which goes on with `ID at ADDRESS`.
 pub const CANNOT_DIAL: &str = "Cannot dial: server ";
+
+// The released `ElectionReport` gives a cause only as a string.
+pub const PLANNED_HANDOVER: &str = "a planned hand-over";

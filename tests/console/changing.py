@@ -210,7 +210,7 @@ def settings_say_who_may_do_what(_, browser):
         assert api(server, "me")[0] == 404
     with standalone("ringkeeper.consoleName=Lab\nringkeeper.consoleColour=#ff0000\nssl.keyStore.password=hidden\n") as server:
         page = browser.open(server, "tree")
-        expect(page.locator(".where")).to_have_text("LabStandalone read-only")
+        expect(page.locator(".where")).to_have_text("LabStandalone read-only console")
         expect(page.locator(".side")).to_have_css("--ensemble", "#ff0000")
         expect(button(page, "Edit")).to_have_count(0)
         expect(go(page, "ensemble").locator(".hero")).to_contain_text("One server, serving")

@@ -136,7 +136,7 @@ function Frame({ page, rest }) {
       <div class="brand"><img src="assets/logo.svg" alt="" width="26" height="26" /><span>ringkeeper</span></div>
       <div class="where">
         <strong>${me.name || location.host}</strong>
-        <span>${me.mode && (me.member ? `Member ${me.member}` : 'Standalone')} ${me.mode === 'read' && html`<${Badge}>read-only<//>`}</span>
+        <span>${me.mode && (me.member ? `Member ${me.member}` : 'Standalone')} ${me.mode === 'read' && html`<${Badge}>read-only console<//>`}</span>
       </div>
       <nav aria-label="Pages">
         ${pages.map(it => html`

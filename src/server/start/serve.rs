@@ -314,7 +314,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
         unlock(std::mem::ManuallyDrop::into_inner(lock));
     }
     // The monitor's last check may have found the cause of a halt.
-    stop.why().map_or(ended, |why| Err(ServeError::Halted(why)))
+    stop.why().map_or(ended, |why| Err(ServeError::Halted(why))).inspect(|()| tracing::info!("stopped"))
 }
 
 /// Hands out the senders of calls to the replica and to each shard.

@@ -29,6 +29,7 @@ struct Row<'a> {
     outstanding: Option<u64>,
     latency_ms: Option<f64>,
     round_trip_ms: Option<f64>,
+    priority: Option<u8>,
     product: Option<&'static str>,
     version: Option<&'a str>,
 }
@@ -55,12 +56,13 @@ impl Row<'_> {
             outstanding: number("Outstanding"),
             latency_ms: server.srvr.field("Latency min/avg/max").and_then(|it| it.split('/').nth(1)?.parse().ok()),
             round_trip_ms: server.id.and_then(|id| round_trip_ms(observed, id)),
+            priority: priority(server),
             product,
             version,
         }
     }
 
-    fn cells(&self) -> [String; 10] {
+    fn cells(&self) -> [String; 11] {
         fn cell(value: Option<impl ToString>) -> String {
             value.map_or_else(|| "-".to_owned(), |it| sanitize(&it.to_string(), ""))
         }
@@ -76,6 +78,7 @@ impl Row<'_> {
             cell(self.latency_ms.map(|ms| format!("{ms:.1} ms"))),
             cell(self.product.zip(self.version).map(|(product, version)| format!("{product} {version}"))),
             cell(self.round_trip_ms.map(|ms| format!("{ms:.1} ms"))),
+            cell(self.priority),
         ]
     }
 }
@@ -89,6 +92,11 @@ fn behind(roll: &Roll, id: ServerId) -> Option<i64> {
 fn round_trip_ms(observed: &Observed, id: ServerId) -> Option<f64> {
     let mut pages = observed.servers.iter().filter_map(|it| it.admin.as_ref().ok()?.health.as_ref().ok());
     pages.find_map(|page| page["round_trips_ms"][id.to_string()].as_f64())
+}
+
+fn priority(server: &Server) -> Option<u8> {
+    let settings = server.admin.as_ref().ok()?.health.as_ref().ok()?["settings"].as_array()?;
+    settings.iter().find(|it| it["key"] == "ringkeeper.leaderPriority")?["value"].as_str()?.parse().ok()
 }
 
 fn rows(observed: &Observed) -> Vec<Row<'_>> {
@@ -162,12 +170,28 @@ fn sentence(Finding { servers, what, .. }: &Finding) -> String {
 }
 
 fn table(observed: &Observed) -> String {
-    let head = ["ID", "ADDRESS", "STATE", "ZXID", "BEHIND", "ZNODES", "CLIENTS", "LATENCY", "VERSION", "ROUND TRIP"];
+    let head = [
+        "ID",
+        "ADDRESS",
+        "STATE",
+        "ZXID",
+        "BEHIND",
+        "ZNODES",
+        "CLIENTS",
+        "LATENCY",
+        "VERSION",
+        "ROUND TRIP",
+        "PRIORITY",
+    ];
+    let has_priorities = observed.servers.iter().filter_map(priority).any(|priority| priority > 0);
+    let shown = if has_priorities { head.len() } else { head.len() - 1 };
     let lines = Vec::from_iter([head.map(str::to_owned)].into_iter().chain(rows(observed).iter().map(Row::cells)));
     let width = |column: usize| lines.iter().map(|cells| cells[column].width()).max().unwrap_or(0);
-    let line = |cells: &[String; 10]| {
-        let padded =
-            cells.iter().enumerate().map(|(at, cell)| cell.clone() + &" ".repeat(width(at) - cell.width() + 2));
+    let line = |cells: &[String; 11]| {
+        let padded = cells[..shown]
+            .iter()
+            .enumerate()
+            .map(|(at, cell)| cell.clone() + &" ".repeat(width(at) - cell.width() + 2));
         format!("{}\n", padded.collect::<String>().trim_end())
     };
     lines.iter().map(line).collect()

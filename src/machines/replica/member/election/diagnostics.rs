@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ringkeeper_state::mail::metrics::Basic;
 use ringkeeper_state::mail::{Elected, ElectionReport};
 use ringkeeper_wire::base::{Epoch, Instant, Now, PeerAddress, ServerId, WallMs};
+use ringkeeper_wire::phrases::PLANNED_HANDOVER;
 use ringkeeper_zab::View;
 
 use super::stalls::DiskStalls;
@@ -203,7 +204,7 @@ impl Timeline {
 
     /// An epoch has begun for this member, which was without a role for `idle_ms`.
     fn on_epoch(&mut self, epoch: Epoch, leader: ServerId, idle_ms: u64, now: Now) {
-        let cause = if self.0.is_empty() { "this server started" } else { "a planned hand-over" };
+        let cause = if self.0.is_empty() { "this server started" } else { PLANNED_HANDOVER };
         let election = self.open(cause, WallMs(now.wall.0.saturating_sub_unsigned(idle_ms)));
         let took_ms = now.wall.0.saturating_sub(election.began.0).max(0) as u64;
         election.elected = Some(Elected { epoch: epoch.0, leader, took_ms });
