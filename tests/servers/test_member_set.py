@@ -44,3 +44,5 @@ def test_a_refused_login_is_no_outage_and_matters_only_for_a_change(ensemble):
         code, said = member_set(server, [1], "--if-serving")
         assert code == 0
         assert "does not serve" in said
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            assert member_set(f"{server},127.0.0.1:{silent.getsockname()[1]}", [1], "--if-serving")[0] == 1

@@ -26,7 +26,7 @@ pub struct SetArgs {
     /// Remove the other members, and add none.
     #[arg(long)]
     remove_only: bool,
-    /// Succeed without a change if the servers say that they do not serve, or all refuse the connection.
+    /// Succeed without a change if each server says that it does not serve, or refuses the connection.
     #[arg(long)]
     if_serving: bool,
     /// If the login is refused, read the voters from these admin ports, and succeed if their ids are as wanted.
@@ -119,9 +119,9 @@ fn voters_at(admin: &str, options: &Options) -> Option<BTreeSet<i64>> {
 /// Whether the servers are known not to serve. Silence, or a name that is not found, may be this host's fault.
 fn is_outage(ensemble: &EnsembleClient) -> bool {
     let servers = &ensemble.options().servers;
-    let answers: Vec<Answer> = at_once(servers, |server| ensemble.answer_at(server));
-    let is_served = answers.iter().any(|answer| matches!(answer, Answer::Serving { .. }));
-    !is_served && (answers.contains(&Answer::NotServing) || servers.iter().all(refuses_connections))
+    let are_down: Vec<bool> =
+        at_once(servers, |server| ensemble.answer_at(server) == Answer::NotServing || refuses_connections(server));
+    !are_down.contains(&false)
 }
 
 fn refuses_connections(server: &PeerAddress) -> bool {
