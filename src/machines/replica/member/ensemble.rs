@@ -13,7 +13,7 @@ use super::reconfig::membership::Membership;
 use crate::replica::{ApacheLimits, EnsembleSettings};
 
 pub struct Ensemble {
-    /// They include the active list of servers, which only [`Membership`] changes.
+    /// The settings include the active list of servers, which only [`Membership`] changes.
     pub settings: EnsembleSettings,
     pub tuning: Tuning,
     pub membership: Membership,

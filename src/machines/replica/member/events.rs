@@ -25,7 +25,8 @@ use crate::replica::core::Core;
 use crate::replica::room::RoomNews;
 use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
 
-/// The core, the time and the effects, as the replica lends them to its member for one event.
+/// The core, the time and the effects, as the replica lends them to its member for one event. A driver's turn
+/// may have many events, and ends with [`Member::on_turn_end`].
 pub struct Turn<'a> {
     pub core: &'a mut Core,
     pub now: Now,
@@ -92,6 +93,7 @@ impl Member {
         }
     }
 
+    /// Records why a dial has failed. The link itself ends with [`PeerNews::Closed`].
     pub fn on_dial_failed(&mut self, link: LinkId, why: &str) {
         match self.links.get(link) {
             Some(LinkKind::Leader) => self.diagnostics.on_dial_failed(why),
@@ -124,18 +126,20 @@ impl Member {
             member.ensemble.tick_membership(&member.role, cx);
             member.tick_role(cx);
         });
-        // The duties of a role that has outlasted its tick, and the deadlines of a planned epoch and of the hold.
+        // The role's duties, unless its tick has ended it, and the deadlines of a planned epoch and of the hold.
         self.handle(turn, |member, cx| {
             if let Role::Leading(leader) = &mut member.role {
                 member.ensemble.agree_on_identity(leader);
                 member.clients.renew_lease_as_leader(leader, cx);
             }
             if let Some(learners) = member.role.learners() {
+                // Learners that have newly asked get the notes on who made each transaction.
                 writers::tick_notes(learners, cx);
             }
             member.tick_epoch_change(cx);
             member.tick_hold(cx);
             if let Role::Leading(leader) = &mut member.role {
+                // For ClickHouse Keeper's clients: its feature flags, and a voter's request to lead.
                 keeper::tick(leader, &mut member.clients, &mut member.epoch_change, cx);
                 member.ensemble.review_peers(leader, cx.core);
             }
@@ -198,7 +202,8 @@ impl Member {
         self.handle(turn, |member, cx| member.end_session(session, by, cx))
     }
 
-    /// See [`Replica::leave`](crate::replica::Replica::leave).
+    /// Takes the next step of an orderly stop. Returns whether the server may stop now; see
+    /// [`Replica::leave`](crate::replica::Replica::leave).
     pub fn on_leave(&mut self, turn: &mut Turn<'_>) -> bool {
         self.handle(turn, Member::continue_shutdown)
     }
@@ -215,7 +220,9 @@ impl Member {
     /// The driver has delivered all the events it had: whatever has queued becomes the next write.
     pub fn on_turn_end(&mut self, turn: &mut Turn<'_>) {
         if !self.clients.queued.is_empty() && !self.lacks_leader(turn.now.mono) {
-            self.handle(turn, |member, cx| member.resume(BTreeSet::new(), cx));
+            // The wait has ended without a hold, so nothing is resubmitted: the queue itself shows who has closed.
+            let closed_before_wait = BTreeSet::new();
+            self.handle(turn, |member, cx| member.resume(closed_before_wait, cx));
         }
         self.handle(turn, |member, cx| {
             // A list of servers that has become active in this turn may have appointed a leader for a new role.
@@ -226,6 +233,7 @@ impl Member {
             member.resume_reconfig_when_due(cx);
             member.continue_epoch_change(cx);
             if let Role::Leading(leader) = &mut member.role {
+                // One round of pings confirms this leader for all the syncs of the turn.
                 cx.steps.leader(|out| leader.start_due_round(out));
             } else if let Some(mut handler) = member.follow_handler()
                 && let Err(departure) = handler.commit_early(cx)
@@ -281,6 +289,7 @@ impl Member {
                 self.role.on_epoch_written(file, cx);
             }
             PeerNews::ListsWritten => {
+                // Answers to pings and to NEWLEADER have waited until the lists of servers are on disk.
                 cx.core.storage.files_before_next_batch -= 1;
                 self.stalls.on_file_written();
                 if let Role::Following(following) = &mut self.role {

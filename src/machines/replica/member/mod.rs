@@ -120,7 +120,7 @@ impl Member {
         turn.out.peer.extend(epochs.write.into_iter().map(|(file, epoch)| PeerEffect::WriteEpoch { file, epoch }));
         let ensemble = &mut member.ensemble;
         begin_session_ids(ensemble, core, now);
-        core.proposals.are_wanted = true;
+        core.proposals.are_wanted = true; // Unlike a standalone server, a member sends what it orders to others.
         core.tree.checkpoint(core.zxids.proposed);
         if ensemble.settings.local_sessions {
             core.sessions.ended = Some(Ended::default());
@@ -147,6 +147,7 @@ impl Member {
         self.learner_sync.limit_bytes(bytes.min(self.ensemble.tuning.backlog_bytes_max as u64 / 2));
     }
 
+    /// `kept`: the ensemble's identity as this server has stored it. `fresh`: the id to propose if no voter has one.
     pub fn on_identity(&mut self, kept: Option<Identity>, fresh: EnsembleId) {
         self.ensemble.voting.credentials.set_fresh_id(fresh);
         if let Some(kept) = kept {

@@ -139,7 +139,8 @@ impl LeadHandler<'_> {
             return core.refuse(&submit, ErrorCode::SessionMoved, now);
         }
         // The request is a touch. Apache waits for the learner's next ping to know that, and may be too late.
-        core.sessions.table.vouch(session, core.sessions.clock.now(), None);
+        let reported_timeout_ms = None;
+        core.sessions.table.vouch(session, core.sessions.clock.now(), reported_timeout_ms);
         match op {
             OpCode::Sync => {
                 Master::Leader(self.leader).send_proposals(cx); // The answer must come after the proposals before it.

@@ -57,6 +57,7 @@ impl Member {
         !self.clients.queued.is_empty() || self.lacks_leader(now)
     }
 
+    /// Whether requests must wait for a leader: in a hold, before a planned epoch, or while the leader is in doubt.
     #[inline]
     pub(in super::super) fn lacks_leader(&self, now: Instant) -> bool {
         if self.clients.hold.is_some() || self.epoch_change.is_planned() {

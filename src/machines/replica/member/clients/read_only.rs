@@ -56,7 +56,7 @@ impl Clients {
     ) {
         let Connect { origin, session, .. } = *connect;
         if !settings.local_sessions {
-            // Any other session takes a transaction. (Apache answers a new one with a bare reply header: UB-15.)
+            // A global session takes a transaction. (Apache answers a new one with a bare reply header: UB-15.)
             return disconnect(origin, role, cx);
         }
         if session != SessionId::NONE && cx.core.sessions.table.contains(session) {
@@ -65,11 +65,13 @@ impl Clients {
             }
             return disconnect(origin, role, cx);
         }
-        let is_handled = self.connect_locally(connect, role, settings, cx);
-        if !is_handled {
-            // Another member's session may just not have reached this one.
-            let is_own = cx.core.sessions.ids.has_given(session);
-            cx.core.answer_now(origin, if is_own { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
+        let is_local = self.connect_locally(connect, role, settings, cx);
+        if !is_local {
+            // The session is unknown here. `Refused` tells the client that it has expired, so that is said only of an
+            // id that this server gave. Another member's session may just not have reached this one: `Hangup` closes
+            // without an answer, and the client keeps its session and tries again.
+            let is_id_from_here = cx.core.sessions.ids.has_given(session);
+            cx.core.answer_now(origin, if is_id_from_here { AnswerKind::Refused } else { AnswerKind::Hangup }, cx.out);
         }
     }
 }

@@ -146,7 +146,7 @@ impl Requests {
             (_, State::Ordered(..) | State::Proposed(_) | State::Done) => {}
             (Request::Write(write, _), _) => self.writes.entry(write.session).or_default().push_back(id),
             (Request::Handshake(it), _) => self.handshakes.entry(it.session).or_default().push_back(id),
-            _ => self.syncs.push_back(id),
+            _ => self.syncs.push_back(id), // A client's or an observer's sync: `Closed` is always `Done`.
         }
         self.entries.push_back(Entry { id, state, request });
     }
@@ -364,7 +364,7 @@ impl Requests {
         self.writes.contains_key(&session) || self.client_syncs().any(|sync| sync.session == session)
     }
 
-    /// Whether the shards may yet get such a write.
+    /// Whether a write that `is_such` selects is unfinished: the shards may yet get its changes or its answer.
     pub fn has_write(&self, core: &Core, is_such: impl Fn(&Submit, State) -> bool) -> bool {
         self.entries.iter().any(|entry| match &entry.request {
             Request::Write(write, _) => is_such(write, entry.state) && !entry.is_over(core),

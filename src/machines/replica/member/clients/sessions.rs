@@ -51,7 +51,8 @@ impl Clients {
         }
     }
 
-    /// Answers a handshake for a local session. `false`: the session is a global one, or is to become one.
+    /// Answers a handshake for a local session. That of an upgrading session is held. `false`: nothing was done,
+    /// because the session is global or unknown, or is to be opened as a global one.
     pub fn connect_locally(
         &mut self,
         connect: &Connect,

@@ -21,13 +21,13 @@ use crate::replica::EnsembleSettings;
 #[derive(Default)]
 pub struct Credentials {
     identity: Option<Identity>,
-    /// For the case that this server founds the ensemble. `None`: its driver keeps no identity.
+    /// The id to propose if no voter has one yet. `None`: this server's driver keeps no identity.
     fresh_id: Option<EnsembleId>,
     /// The members' key, with which cards are signed. A leader sends it with NEWLEADER.
     key: Option<Key>,
     /// Random bytes, for the case that this server has to make the key.
     fresh_key: Option<Key>,
-    /// This server's card names it too, if the list of servers has a host name for this server.
+    /// The card names this address too, if the list of servers has a host name for this server.
     pub own_address: Option<std::net::IpAddr>,
 }
 

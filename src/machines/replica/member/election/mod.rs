@@ -96,7 +96,7 @@ impl Member {
 
     /// A vote, a question or an answer of another server.
     fn on_notification(&mut self, from: ServerId, notification: Notification, cx: &mut Context<'_>) {
-        // It is evidence for the failure detector.
+        // The notification is evidence for the failure detector.
         if let Some(mut handler) = self.liveness_handler()
             && let Err(departure) = handler.on_notification(from, &notification, cx)
         {

@@ -50,7 +50,7 @@ impl Member {
         }
     }
 
-    /// At the end of a turn: the old epoch may be done.
+    /// At the end of a turn: plans an epoch for a backup that waits, and ends the old epoch if it is done.
     pub(super) fn continue_epoch_change(&mut self, cx: &mut Context<'_>) {
         if cx.core.restore.is_under_way() {
             restore::note_outcome(&self.role, &self.epoch_change, cx.core);
@@ -65,6 +65,7 @@ impl Member {
 
     /// The leader ends its epoch as soon as everything in it is committed.
     pub(super) fn end_epoch_when_done(&mut self, cx: &mut Context<'_>) {
+        // A `reconfig` that waits for new voters must be answered in this epoch.
         self.resume_reconfig_when_due(cx);
         let Role::Leading(leader) = &mut self.role else { return };
         if !self.epoch_change.may_end_epoch(leader, cx) {
@@ -73,7 +74,8 @@ impl Member {
         let next = Epoch(leader.next_epoch());
         if cx.core.restore.is_under_way() {
             if let Some(next) = self.restore_before(next, cx) {
-                self.restart_role(next, None, cx);
+                let successor = None; // Only this server has the backup, so it leads on.
+                self.restart_role(next, successor, cx);
             }
             return;
         }
@@ -81,7 +83,7 @@ impl Member {
         let successor = self.epoch_change.successor().and_then(|successor| leader.successor(Some(successor)).ok());
         if let Some(successor) = successor {
             // After a hand-over for any other reason than priority, this server must not claim the leadership back.
-            let calm_ms = 0;
+            let calm_ms = 0; // How long the successor has been in step does not matter here.
             let is_by_priority = leader.preferred_successor(self.priority.configured, calm_ms) == Some(successor);
             self.priority.is_waived = !is_by_priority;
             send_session_homes(successor, leader, &self.ensemble.settings, cx);
@@ -90,12 +92,14 @@ impl Member {
     }
 
     /// The role ends, and begins again once the disk is at rest. Clients wait in a hold (rule H1).
+    /// `successor` leads the epoch `next`; with `None` the present leader does.
     pub(super) fn restart_role(&mut self, next: Epoch, successor: Option<ServerId>, cx: &mut Context<'_>) {
         let mut hold = self.take_or_begin_hold(cx);
         let plan = self.epoch_change.plan(cx.now.mono);
         hold.announce(next, plan.end(&self.ensemble.settings));
         self.clients.hold = Some(hold);
         self.epoch_change.announce(next, successor, self.role.learners(), cx);
+        // An observer that changed its observer master would lose its clients (`Member::follow`).
         self.ensemble.dialler.keep_master();
         self.end_role(cx);
         self.clients.keep_requests(cx);
@@ -113,6 +117,7 @@ impl FollowHandler<'_> {
             Some(hold) => hold.announced == Some(self.following.epoch()),
         };
         if !can_follow {
+            // This member leaves the plan, but needs no election to find a successor that was named.
             self.ensemble.voting.appoint(successor);
             return Err(Departure::holding_clients("the leader begins a new epoch"));
         }

@@ -48,7 +48,7 @@ impl Plan {
 }
 
 impl EpochChange {
-    /// A leader orders nothing new meanwhile.
+    /// Whether an epoch is planned and has not begun. A leader orders nothing new meanwhile.
     pub fn is_planned(&self) -> bool {
         self.plan.is_some()
     }

@@ -1,4 +1,5 @@
-//! Leadership returns to the member with the highest `ringkeeper.leaderPriority` when the ensemble is calm.
+//! Leadership returns to the member with the highest `ringkeeper.leaderPriority` when the ensemble is *calm*: that
+//! member and a quorum have been *in step*, not lagging behind the leader, for [`CALM_MS`].
 
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::marks::mark;
@@ -13,12 +14,14 @@ use crate::replica::member::events::Context;
 /// that fails whenever it leads causes few elections.
 const CALM_MS: u64 = 10_000;
 const DOUBLINGS_MAX: u32 = 7;
+/// After so long without a hand-over, the doubling begins anew.
 const REMEMBERED_MS: u64 = 3_600_000;
 
 #[derive(Default)]
 pub struct Priority {
+    /// This member's `ringkeeper.leaderPriority`. 0 claims nothing.
     pub configured: u8,
-    /// The operator has moved leadership away from this member, and it has not led since.
+    /// This member has handed over for another reason than priority, and claims none until it leads again.
     pub is_waived: bool,
     /// When this member next asks the voters, to know how many it reaches.
     next_question: Instant,
@@ -62,17 +65,17 @@ impl Priority {
         self.stepped_back_until = Instant::default();
     }
 
-    /// The member that this leader should hand over to now.
+    /// The member that this leader should hand over to now. `Some` counts as a hand-over, even if that then fails.
     pub fn take_due(&mut self, leader: &Leader, now: Instant) -> Option<ServerId> {
-        let since_ms = now.millis_since(self.last_hand_over);
-        let recent = if since_ms < REMEMBERED_MS { self.hand_overs.min(DOUBLINGS_MAX) } else { 0 };
-        let calm_ms = CALM_MS << recent;
+        let since_hand_over_ms = now.millis_since(self.last_hand_over);
+        let doublings = if since_hand_over_ms < REMEMBERED_MS { self.hand_overs.min(DOUBLINGS_MAX) } else { 0 };
+        let calm_ms = CALM_MS << doublings;
         let successor = leader.preferred_successor(self.configured, calm_ms)?;
-        let is_too_soon = recent > 0 && since_ms < calm_ms;
+        let is_too_soon = doublings > 0 && since_hand_over_ms < calm_ms;
         if is_too_soon || !mark("leadership returns by priority") {
             return None;
         }
-        self.hand_overs = recent + 1;
+        self.hand_overs = doublings + 1;
         self.last_hand_over = now;
         Some(successor)
     }

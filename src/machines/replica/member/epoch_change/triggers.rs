@@ -13,10 +13,11 @@ use ringkeeper_zab::{EPOCH_JUMP_MAX, Leader};
 use super::plan::PLAN_MS_MAX;
 use crate::replica::EnsembleSettings;
 
-/// At this counter a rollover that is due waits for no learner.
+/// From this counter (a zxid's low 32 bits) on, a rollover that is due waits for no learner.
 const COUNTER_URGENT: u32 = 0xf800_0000;
 
-/// The learners have so long to renew their leases between two rollovers. Only shortened epochs end that soon.
+/// The learners have so long to renew their leases between two rollovers. Only a small `epoch_txns_max` ends an
+/// epoch that soon.
 const RENEWAL_MS: u64 = 150;
 
 /// After an epoch was ended for the sake of a voter, the next such end waits: whoever speaks in a voter's name could
@@ -34,16 +35,16 @@ pub struct Triggers {
     /// The learners to which the present epoch was announced. The next rollover waits for them, because a learner that
     /// misses an epoch may have to disconnect its clients.
     pub awaited_learners: BTreeSet<ServerId>,
-    /// When those learners were first all synchronized in this epoch.
+    /// When the awaited learners were first all synchronized in this epoch.
     synced_at: Option<Instant>,
-    /// Since when this epoch's zxids are used up.
+    /// Since when the zxid counter is at `epoch_txns_max` or above. Writes go on while the rollover waits.
     used_up_since: Option<Instant>,
     /// Until then no epoch is ended for a voter's later promise.
     later_promise_pause_end: Instant,
 }
 
 impl Triggers {
-    /// At each tick of a leader without a plan. Returns whether to plan an epoch now.
+    /// At each tick of a leader without a plan. Returns whether to plan an epoch now. `last`: its last proposal.
     pub fn poll(&mut self, leader: &Leader, last: Zxid, settings: &EnsembleSettings, now: Instant) -> bool {
         // Before it is established, a leader has the last epoch's zxid. And a leader that is losing its quorum must not
         // hold its clients on top of syncLimit (invariant 37).
@@ -83,7 +84,8 @@ impl Triggers {
         is_due
     }
 
-    /// A learner that is still on its way into the announced epoch would miss the announcement of another.
+    /// Puts off the next epoch for a later promise: a learner that is still on its way into the announced epoch would
+    /// miss the announcement of another.
     pub fn on_announced(&mut self, now: Instant) {
         self.later_promise_pause_end = self.later_promise_pause_end.max(now.plus_ms(PLAN_MS_MAX));
     }

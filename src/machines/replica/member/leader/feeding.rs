@@ -9,7 +9,8 @@ use crate::replica::member::handlers::SyncHandler;
 use crate::replica::member::role::Master;
 
 impl SyncHandler<'_> {
-    /// Sends `server` everything after `learner_last`, its last transaction.
+    /// Sends `server` everything after `learner_last`, its last transaction. `is_disk_stalled`: this server's journal
+    /// is not read, so a learner that lacks more than memory has gets a snapshot.
     pub fn synchronize(
         &mut self,
         link: LinkId,

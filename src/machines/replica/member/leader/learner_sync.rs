@@ -168,7 +168,7 @@ impl LearnerSync {
                 if avoids_snapshot && last_in_common > Zxid::ZERO {
                     order.bytes_max = order.bytes_max.max(SHORT_STRETCH_BYTES);
                 }
-                // It has stored the first part of a long synchronization, and comes for the rest (`zab/links.md`).
+                // The learner has the first part of a long synchronization, and comes for the rest (`zab/links.md`).
                 if master.learners().resumes(link) {
                     order.bytes_max = u64::MAX;
                 }

@@ -99,7 +99,7 @@ impl Member {
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
             LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),
             LeaderEffect::Abdicate { why } => {
-                // Rule P4.
+                // Rule P4: no quorum has connected, so the next election should choose another server.
                 if leader.was_unattended() && mark("a leader without followers steps back") {
                     self.ensemble.voting.step_back();
                     self.priority.step_back(cx.now.mono);

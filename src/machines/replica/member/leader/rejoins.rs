@@ -8,7 +8,7 @@ use ringkeeper_wire::base::{Instant, ServerId};
 const JOINS: usize = 5;
 const WITHIN_MS: u64 = 300_000;
 
-/// The last joins of each member in this epoch, oldest first.
+/// When each member has *joined* (begun to synchronize) in this epoch: the last [`JOINS`] times, oldest first.
 #[derive(Default)]
 pub struct Rejoins(BTreeMap<ServerId, VecDeque<Instant>>);
 
@@ -19,9 +19,11 @@ impl Rejoins {
         joins.drain(..joins.len().saturating_sub(JOINS));
     }
 
-    /// A member stops flapping when it has stayed for twice the mean time between its joins.
+    /// The members that flap, for the operator's reports only. A member stops flapping when it has stayed for twice the
+    /// mean time between its joins: a crash loop would have brought it back by then.
     pub fn flapping(&self, now: Instant) -> Vec<ServerId> {
         let flaps = |joins: &VecDeque<Instant>| {
+            // A member with fewer joins has no such entry, and does not flap.
             joins.get(JOINS - 1).is_some_and(|last| {
                 let span_ms = last.millis_since(joins[0]);
                 let gap_count = JOINS as u64 - 1;

@@ -186,7 +186,7 @@ impl LeaderConnection {
         self.dialling.on_failed(now, delay_ms)
     }
 
-    /// Only the time limit ends the attempts so far.
+    /// The attempts so far no longer count towards [`TRIES_MAX`]. The deadline stays.
     pub fn forget_attempts(&mut self) {
         self.dialling.tries = 0;
     }

@@ -166,7 +166,8 @@ impl Member {
         }
         self.end_hold(epoch, cx);
         if let Some(mut handler) = self.follow_handler() {
-            handler.request_lease(None, cx);
+            let for_observer = None;
+            handler.request_lease(for_observer, cx);
         }
     }
 

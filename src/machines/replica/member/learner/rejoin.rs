@@ -21,11 +21,11 @@ pub struct Rejoin {
 }
 
 impl FollowHandler<'_> {
-    /// TRUNC has come.
+    /// TRUNC has come. Begins a [`Rejoin`] if the proposals after `to` can stay, and truncates them otherwise.
     pub fn on_truncate(&mut self, to: Zxid, cx: &mut Context<'_>) {
         let epoch = self.following.epoch();
         let last = cx.core.zxids.proposed;
-        // Rule C4.
+        // Rule C4: with early commit, this follower may have committed more than the leader.
         let has_committed_early = cx.core.zxids.committed > to.max(epoch.begin());
         let holds_clients = self.clients.hold.as_ref().is_some_and(|hold| hold.leads_to(epoch));
         let will_be_repeated = Epoch::of(last) == epoch && to < last;
