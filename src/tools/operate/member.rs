@@ -234,7 +234,7 @@ fn change(wanted: &Change, force: bool, ensemble: &mut EnsembleClient, mut deadl
                     NextStep::Done => return Ok(roll),
                     NextStep::Wait(why) if has_asked || std::mem::replace(&mut has_rights, true) => why,
                     NextStep::Wait(why) => check_permission(ensemble).map(|()| why)?,
-                    NextStep::Unsafe(why) if is_early => why,
+                    NextStep::Unsafe(why) if is_early || deadline.awaits_quorum() => why,
                     NextStep::Invite(_) if is_early => "the new server looks for the leader".into(),
                     NextStep::Unsafe(why) | NextStep::Impossible(why) => {
                         return Err(format!("refused: {why} [RK6031]"));
@@ -358,11 +358,22 @@ struct Deadline {
     began: Instant,
     longest: Duration,
     said: Option<Instant>,
+    /// For so long a step that lacks its quorum waits, rather than being refused.
+    quorum_wait: Duration,
 }
 
 impl Deadline {
     fn at_most(seconds: u32) -> Deadline {
-        Deadline { began: Instant::now(), longest: Duration::from_secs(seconds.into()), said: None }
+        Deadline {
+            began: Instant::now(),
+            longest: Duration::from_secs(seconds.into()),
+            said: None,
+            quorum_wait: Duration::ZERO,
+        }
+    }
+
+    fn awaits_quorum(&self) -> bool {
+        self.began.elapsed() < self.quorum_wait && !self.is_over()
     }
 
     fn is_over(&self) -> bool {

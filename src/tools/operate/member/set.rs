@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
 
 use clap::Args;
 use ringkeeper_client::roll::{Answer, Roll, at_once};
@@ -17,6 +18,9 @@ use crate::operate::listing::{self, Form};
 use crate::operate::roll::EnsembleClient;
 use crate::operate::steps::Change;
 use crate::operate::{listed, with_progress};
+
+/// `set` runs unattended, often right after a rollout. A cluster's DNS then hides a restarted member for up to 30 s.
+const QUORUM_WAIT: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug, Args)]
 pub struct SetArgs {
@@ -68,6 +72,7 @@ pub fn run(wanted: &SetArgs, args: &MemberArgs, ensemble: &mut EnsembleClient) -
 /// Members leave first, the absent ones before the others: no step then needs a larger quorum than the one before.
 fn apply(wanted: &SetArgs, mut roll: Roll, args: &MemberArgs, ensemble: &mut EnsembleClient) -> Result<(), String> {
     let SetArgs { lines, remove_only, .. } = wanted;
+    let deadline = || Deadline { quorum_wait: QUORUM_WAIT, ..Deadline::at_most(args.timeout) };
     let mut leaving =
         Vec::from_iter(roll.view.members.keys().copied().filter(|id| lines.iter().all(|it| it.id != *id)));
     let mut staying = roll.view.clone();
@@ -77,13 +82,13 @@ fn apply(wanted: &SetArgs, mut roll: Roll, args: &MemberArgs, ensemble: &mut Ens
     }
     leaving.sort_by_key(|id| (roll.is_in_step(*id), roll.mode(*id) == Some("leader")));
     for id in leaving {
-        roll = change(&Change { joining: None, leaving: Some(id) }, false, ensemble, Deadline::at_most(args.timeout))?;
+        roll = change(&Change { joining: None, leaving: Some(id) }, false, ensemble, deadline())?;
     }
     for line in lines.iter().filter(|_| !remove_only) {
         let is_listed = |it: &Member| it.observer == line.observer && it.addresses == line.addresses;
         if !roll.view.members.get(&line.id).is_some_and(is_listed) {
             let joining = Some(check_client_port(line.clone(), args, &roll.view, ensemble)?);
-            roll = change(&Change { joining, leaving: None }, false, ensemble, Deadline::at_most(args.timeout))?;
+            roll = change(&Change { joining, leaving: None }, false, ensemble, deadline())?;
         }
     }
     listing::print(&roll, ensemble, Form::Table);
