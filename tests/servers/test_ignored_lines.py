@@ -61,3 +61,15 @@ def test_an_apache_observer_that_is_away_keeps_the_limit(ensemble):
     four.settle()
     assert not takes(four.leader(), 3_000_000)
     four[4].restart()
+
+
+def test_the_limit_of_an_apache_leader_holds_behind_an_observer_master(ensemble):
+    four = ensemble(["ringkeeper", "ringkeeper", "apache39"], observers=["ringkeeper"], settings="jute.maxbuffer=16777216\n", start=False)
+    [port] = servers.unused_ports(1)
+    for member in four[1], four[4]:
+        member.settings += f"observerMasterPort={port}\n"
+    four.__enter__().lead("apache39")
+    four.settle()
+    assert (takes(four[4], 3_000_000), takes(four[4], 1_000_000)) == (False, True)
+    assert "RK4006" in four[4].words
+    assert "Unreasonable length" not in four[3].words
