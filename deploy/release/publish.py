@@ -20,7 +20,7 @@ import tempfile
 from pathlib import Path
 
 import provenance
-from material import ARCHITECTURES, DEPLOY, ROOT, VERSION, archive, run
+from material import ARCHITECTURES, DEPLOY, ROOT, VERSION, Material, archive, run
 from registry import Registry, join_images
 
 CHART = f"ringkeeper-{VERSION}.tgz"
@@ -87,6 +87,11 @@ class GitHub:
 
 def build(machine: str, binary: Path | None, out: Path, max_image_mb: float) -> Path:
     """Makes all files for this machine, and returns its image."""
+    if binary:
+        with tempfile.TemporaryDirectory() as work:
+            version = Material(binary, machine, 1, Path(work)).ask("--version").strip()
+        if version != f"ringkeeper {VERSION}":
+            sys.exit(f"{binary} is {version}, not {VERSION}")
     run(sys.executable, DEPLOY / "release/build.py", "--machine", machine, "--out", out, *(["--binary", binary] if binary else []))
     image = out / f"ringkeeper-{VERSION}-{machine}.oci.tar"
     size = image.stat().st_size / 1e6
@@ -96,15 +101,10 @@ def build(machine: str, binary: Path | None, out: Path, max_image_mb: float) -> 
 
 
 def set_default_image(chart: Path, registry: Registry, work: Path) -> None:
-    """Sets no digest, which would override the `image.tag` of a user."""
+    """The values stay as they are, so that a user's `image.registry`, `image.repository` and `image.tag` keep their meaning."""
     shutil.unpack_archive(chart, work)
-    file = work / "ringkeeper/values.yaml"
-    values = file.read_text()
-    for key, value in ("registry", registry.host), ("repository", registry.repository):
-        values, count = re.subn(rf"^(image:\n(?:  .*\n)*?  {key}:).*", rf'\1 "{value}"', values, flags=re.M)
-        if count != 1:
-            sys.exit(f"the chart's values.yaml has no line for image.{key}")
-    file.write_text(values)
+    with (work / "ringkeeper/Chart.yaml").open("a") as file:
+        file.write(f'annotations:\n  ringkeeper/image: "{registry.image}"\n')
     chart.write_bytes(gzip.compress(archive(work, has_folders=False), mtime=0))
 
 
@@ -124,6 +124,8 @@ def main() -> None:
     user = os.environ.get("REGISTRY_USER", "")
     if bool(user) != bool(password):
         sys.exit("set both REGISTRY_USER and REGISTRY_PASSWORD, or neither")
+    if options.github_release and not os.environ.get("DEBEMAIL"):
+        sys.exit("set DEBEMAIL to the address of the packages' maintainer")
     check_source(options.tag)
     if missing := [tool for tool in ("skopeo", "helm") if not shutil.which(tool)]:
         sys.exit(f"install {' and '.join(missing)}")
@@ -144,7 +146,7 @@ def main() -> None:
         statement = provenance.statement(options.tag, options.repository, subjects, {it: sha256(file) for it, file in binaries.items()})
         (out / f"ringkeeper-{VERSION}.provenance.json").write_text(json.dumps(statement, indent=1) + "\n")
         (out / "SHA256SUMS").write_text("".join(f"{checksum}  {name}\n" for name, checksum in checksums(out).items()))
-        registry.push(layout, out / CHART)
+        registry.push(layout, digest, out / CHART)
     places = f"image: {registry.image}:{VERSION}@{digest}\nchart: {registry.charts}/ringkeeper --version {VERSION}"
     if github:
         github.release(options.tag, f"```\n{places}\n```\nThe release notes are in the manual: `ringkeeper help {VERSION}`.", out)

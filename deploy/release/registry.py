@@ -3,6 +3,8 @@
 import base64
 import json
 import shutil
+import subprocess
+import sys
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -45,12 +47,14 @@ class Registry:
     def charts(self) -> str:
         return f"oci://{self.image}/charts"
 
-    def push(self, layout: Path, chart: Path) -> None:
+    def push(self, layout: Path, digest: str, chart: Path) -> None:
         """The image goes first, so that no chart names one that is missing."""
         skopeo = ["skopeo", "copy", "--all", "--preserve-digests", "--retry-times=3"]
+        inspect = ["skopeo", "inspect", "--raw"]
         helm = ["helm", "push"]
         if self.is_plain_http:
             skopeo.append("--dest-tls-verify=false")
+            inspect.append("--tls-verify=false")
             helm.append("--plain-http")
         with tempfile.TemporaryDirectory() as private:
             if self.user:
@@ -58,6 +62,12 @@ class Registry:
                 login = base64.b64encode(f"{self.user}:{self.password}".encode()).decode()
                 put(logins, json.dumps({"auths": {self.host: {"auth": login}}}), 0o600)
                 skopeo.append(f"--authfile={logins}")
+                inspect.append(f"--authfile={logins}")
                 helm.append(f"--registry-config={logins}")
-            run(*skopeo, f"oci:{layout}", f"docker://{self.image}:{VERSION}")
+            target = f"docker://{self.image}:{VERSION}"
+            # Registries report a missing repository in many ways, even as a refused login. The push names a real fault.
+            present = subprocess.run([*inspect, target], capture_output=True, check=False)
+            if present.returncode == 0 and image.digest(present.stdout) != digest:
+                sys.exit(f"{self.image}:{VERSION} is already published with other contents; publish a new version")
+            run(*skopeo, f"oci:{layout}", target)
             run(*helm, chart, self.charts)

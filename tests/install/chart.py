@@ -6,6 +6,7 @@ $RINGKEEPER_VALUES may name a folder with further values files, for example thos
 import base64
 import os
 import re
+import shutil
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import kubernetes_validate
 import yaml
 
 from api_server import cluster_with
-from common import HERE, REPOSITORY, VERSION, expect, named, run, servers
+from common import HERE, REPOSITORY, VERSION, expect, named, run, scratch, servers
 
 CHART = REPOSITORY / "deploy/chart"
 
@@ -277,6 +278,23 @@ def a_new_user_leaves_the_other_passwords():
          (new["quorum-learner-password"], old["quorum-server-password"]))
 
 
+def a_published_chart_names_its_image_unless_the_values_name_another():
+    chart = shutil.copytree(CHART, scratch() / "chart")
+    published = "example.org/owner/zookeeper-rs"
+    with (chart / "Chart.yaml").open("a") as file:
+        file.write(f"annotations: {{ringkeeper/image: {published}}}\n")
+    for values, name in (("replicaCount=3", published), ("image.repository=bitnami/zookeeper,image.registry=docker.io,image.tag=3.9", published),
+                         ("image.registry=example.com", "example.com/ringkeeper"), ("image.repository=example.com/own", "example.com/own")):
+        same((set(re.findall(r" image: (\S+)", run("helm", "template", "zk", chart, "--set", values))), {f"{name}:{VERSION}"}))
+
+
+def a_rollback_to_0_4_finds_the_count_that_it_cannot_change():
+    data = rendered("--set", "replicaCount=3,settings.sessionRequireClientSASLAuth=true")["ConfigMap-members"]["data"]
+    same((data.get("fixedCount"), "3-members"))
+    with cluster_with() as flags:
+        expect("fixedCount" in str(rendered(*flags, "--set", "image.tag=0.4.0")["Job-count"]), "the hook of that image is not guarded")
+
+
 def checks():
     folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
     for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
@@ -285,4 +303,5 @@ def checks():
                      scaling_restarts_no_pod, stops_outlast_the_dns_cache, what_cannot_work_is_refused, rendering_twice_gives_the_same,
                      what_would_not_roll_is_refused, a_new_user_leaves_the_other_passwords, the_hook_accepts_what_works,
                      no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count,
-                     only_a_change_of_members_waits_for_them, a_job_runs_wherever_a_member_can, rendered_jobs_run_again_and_keep_the_log_of_a_failure)
+                     only_a_change_of_members_waits_for_them, a_job_runs_wherever_a_member_can, rendered_jobs_run_again_and_keep_the_log_of_a_failure,
+                     a_published_chart_names_its_image_unless_the_values_name_another, a_rollback_to_0_4_finds_the_count_that_it_cannot_change)

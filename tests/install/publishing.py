@@ -73,7 +73,7 @@ def publish(*words, folder=None, fails=False, **variables):
     work = scratch()
     workflow = {"GITHUB_REPOSITORY": NAME, "GITHUB_SERVER_URL": f"http://{HOST}", "GITHUB_RUN_ID": "7", "GITHUB_RUN_ATTEMPT": "1",
                 "GITHUB_WORKFLOW_REF": f"{NAME}/.github/workflows/release.yml@refs/tags/{TAG}",
-                "REGISTRY_USER": "publisher", "REGISTRY_PASSWORD": PASSWORD}
+                "REGISTRY_USER": "publisher", "REGISTRY_PASSWORD": PASSWORD, "DEBEMAIL": "test@example.org"}
     output = run("sh", "-c", '"$@" 2>&1', "-", "strace", "-f", "--seccomp-bpf", "-eexecve", "-s9999", "-o", work / "trace",
                  (folder or source()) / "deploy/release/publish.py", "--registry", REGISTRY, "--plain-http", "--github-release",
                  f"--binary=x86_64={BINARY}", f"--binary=aarch64={os.environ['RINGKEEPER_AARCH64_BIN']}", "--out", work / "out", *words,
@@ -114,6 +114,7 @@ def index_digest():
 def wrong_tags_names_and_sources_publish_nothing():
     refused("is not the version", "v0.0.1")
     refused("must be OWNER/NAME", TAG, GITHUB_REPOSITORY="")
+    refused("set DEBEMAIL", TAG, DEBEMAIL="")
     refused("must be HOST", TAG, "--registry", f"http://{REGISTRY}")
     refused("not an empty folder", TAG, "--out", source())
     folder = tagged_copy()

@@ -49,6 +49,8 @@ securityContext: {{- ternary (omit $context "enabled") (dict) $context.enabled |
 {{- define "ringkeeper.container" -}}
 {{- $image := .Values.image -}}
 {{- $name := list (.Values.global.imageRegistry | default $image.registry) $image.repository | compact | join "/" -}}
+{{- /* A published chart knows its image. Bitnami's values name Docker Hub, which has no such image. */ -}}
+{{- if has $name (list "ringkeeper" "docker.io/ringkeeper") }}{{ $name = index .Chart.Annotations "ringkeeper/image" | default $name }}{{ end -}}
 image: {{ $name }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag | default .Chart.AppVersion }}{{ end }}
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError

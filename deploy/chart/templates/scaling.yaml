@@ -64,9 +64,15 @@
   {{- end }}
   {{- if and $d.asksCluster $shrinksBack }}
     {{- $beforeRollback = list (dict "name" "remove" "words" $removeIfDue "env" (concat $common (include "ringkeeper.optionalLogin" $user | fromYamlArray))) }}
+    {{- if $isImage04 }}
+      {{- $fixed := dict "name" "RUNNING_LINKS" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "fixedCount" "optional" true)) }}
+      {{- $beforeRollback = prepend $beforeRollback (dict "name" "count" "words" (list "container" "check" (printf "%d-members" $d.count)) "env" (list $fixed)) }}
+    {{- end }}
   {{- end }}
   {{- $variables := append $login (dict "name" "LINES" "valueFrom" (dict "configMapKeyRef" (dict "name" $members "key" "lines"))) }}
   {{- $after = list (dict "name" "set" "words" (append $set "$(LINES)") "env" $variables) }}
+  {{- /* A Job that is not pruned may finish with an outdated list. Its second container reads the list anew. */}}
+  {{- if not $d.asksCluster }}{{ $after = prepend $after (merge (dict "name" "first") (first $after)) }}{{ end }}
 {{- end }}
 
 {{- range list
@@ -84,7 +90,7 @@
 {{- end }}
 {{- if not $d.asksCluster }}
 {{- /* For `kubectl apply`. So short a life could stall a sync of Argo CD. */}}
-{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "argoHook" "Skip" "vanishesAfter" 10) $job)) }}
+{{ include "ringkeeper.job" (list $ (merge (dict "name" "members" "argoHook" "Skip" "vanishesAfter" (ternary 0 10 $d.isOldImage)) $job)) }}
 {{- else if $d.scalesAsSuper }}
 {{- /* Helm waits for the members only where they may change. The Secret stays with the volumes of an earlier installation. */}}
 {{- $hooks := list "post-rollback" }}
