@@ -76,6 +76,20 @@ fn a_listener_may_replace_itself_and_panic() {
 }
 
 #[test]
+fn queued_events_outlive_the_client() {
+    let (_server, options) = start();
+    let client = Client::connect(&options).unwrap();
+    let (sender, events) = std::sync::mpsc::sync_channel(0);
+    client.listen(move |event| sender.send(event).unwrap());
+    client.add_watch("/", false).wait().unwrap();
+    for _ in 0..5 {
+        client.set("/", None, ANY_VERSION).wait().unwrap();
+    }
+    drop(client);
+    assert_eq!(events.iter().count(), 5);
+}
+
+#[test]
 fn no_path_leaves_the_chroot() {
     let (_server, options) = start();
     let root = Client::connect(&options).unwrap();

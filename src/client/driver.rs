@@ -156,8 +156,8 @@ impl Driver {
             }
             return Err(error);
         }
-        let mut link = Link { stream: handshake.stream, input: Vec::new(), output: Vec::new() };
-        self.shared.update(|session| session.on_connected(asked_at, &mut link.output));
+        let mut link = Link { stream: handshake.stream, asked_at, input: Vec::new(), output: Vec::new() };
+        self.shared.update(|session| session.on_connected(asked_at, Instant::now(), &mut link.output));
         Ok(link)
     }
 
@@ -166,7 +166,9 @@ impl Driver {
         link.stream.register(self.poll.registry(), Token(1))?;
         link.stream.reregister(self.poll.registry(), Token(1), Interest::READABLE | Interest::WRITABLE)?;
         let timeout = self.shared.session().status.timeout;
-        let (mut last_received, mut last_ping, mut events) = (Instant::now(), Instant::now(), Events::with_capacity(2));
+        let mut last_received = Instant::now();
+        let mut last_ping = link.asked_at;
+        let mut events = Events::with_capacity(2);
         while !self.shared.session().is_ended() {
             if last_ping.elapsed() >= timeout / 4 {
                 last_ping = Instant::now();
@@ -200,6 +202,8 @@ fn cannot_start(error: io::Error) -> Error {
 /// A connection with its unfinished bytes.
 pub struct Link {
     stream: Stream,
+    /// When the handshake began. It counts as the first ping.
+    asked_at: Instant,
     input: Vec<u8>,
     output: Vec<u8>,
 }

@@ -59,7 +59,8 @@ impl Client {
     /// give it a [`Weak`](std::sync::Weak), or the client is never dropped. Events queue in memory while it is busy.
     ///
     /// Other threads get a reply only after the listener has handled the earlier events, unless the listener is more
-    /// than half a second behind.
+    /// than half a second behind, or the time of [`Pending::wait_for`] is up. Queued events are delivered even after the
+    /// listener is replaced or the client is dropped.
     pub fn listen(&self, listener: impl FnMut(Event) + Send + 'static) {
         self.shared.events.push(Task::Replace(Box::new(listener)));
         self.shared.events.catch_up(Duration::MAX);
@@ -79,7 +80,8 @@ impl Client {
 
     /// The next connection will not have these watches. Returns those that the session had.
     pub fn forget_watches(&self, path: &str, which: WatchType) -> Vec<Watch> {
-        self.shared.session().watches.remove(&self.options().server_path(path), which)
+        let Some(path) = self.options().checked_server_path(path, false) else { return Vec::new() };
+        self.shared.session().watches.remove(&path, which)
     }
 
     /// Makes a request with the server's form of `path`, if that path is well-formed.

@@ -45,7 +45,7 @@ impl EventQueue {
         self.changed.notify_all();
     }
 
-    /// No further task begins, and the thread ends.
+    /// The thread ends when the queued tasks are done.
     pub fn close(&self) {
         self.state().is_closed = true;
         self.changed.notify_all();
@@ -77,22 +77,21 @@ impl EventQueue {
                 Task::Deliver(event) => drop(catch_unwind(AssertUnwindSafe(|| listener(event)))),
             }
         }
-        // A listener's destructor is user code too, so it runs here, and without the lock.
-        let unused = std::mem::take(&mut self.state().tasks);
-        drop(unused);
     }
 
     fn next_task(&self) -> Option<Task> {
         let mut state = self.state();
         state.running = None;
         self.changed.notify_all();
-        while !state.is_closed {
+        loop {
             if let Some((queued, task)) = state.tasks.pop_front() {
                 state.running = Some(queued);
                 return Some(task);
             }
+            if state.is_closed {
+                return None;
+            }
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        None
     }
 }

@@ -21,7 +21,9 @@ pub enum State {
     /// There is no connection, or its server has not answered in time. The session may have ended.
     #[default]
     Connecting,
-    /// A server has answered a request that was sent within the last two thirds of the session timeout.
+    /// A server has answered a request that was sent within the last two thirds of the session timeout. An Apache
+    /// follower answers for a while without its leader, and a suspended host's clock stops, so a lock needs a fencing
+    /// token all the same.
     Connected,
     /// Connected to a server that has no quorum.
     ReadOnly,
@@ -163,7 +165,7 @@ impl Session {
     }
 
     /// The connection is ready. Identities and watches go before all requests. `asked_at`: when the handshake began.
-    pub fn on_connected(&mut self, asked_at: Instant, out: &mut Vec<u8>) {
+    pub fn on_connected(&mut self, asked_at: Instant, now: Instant, out: &mut Vec<u8>) {
         let auths = self.auths.iter().map(|record| (XID_AUTH, OpCode::Auth, record.clone()));
         let watches =
             self.watches.requests(self.last_zxid).into_iter().map(|(op, record)| (XID_SET_WATCHES, op, record));
@@ -172,7 +174,7 @@ impl Session {
             self.sent.push_back((xid, None));
         }
         self.confirmed_at = Some(asked_at);
-        self.review(asked_at);
+        self.review(now);
     }
 
     pub fn has_connection(&self) -> bool {
@@ -348,7 +350,7 @@ mod tests {
         let pong = [&Xid::PING.0.to_be_bytes()[..], &[0; 12]].concat();
         let mut session = Session::default();
         session.status.timeout = Duration::from_secs(9);
-        session.on_connected(at(0), &mut Vec::new());
+        session.on_connected(at(0), at(0), &mut Vec::new());
         session.ping(at(2), &mut Vec::new());
         assert_eq!(session.review(at(5)), Some(Duration::from_secs(1)));
         // The process was paused, and finds the old answer in its socket.

@@ -53,7 +53,9 @@ pub struct Identity {
 #[derive(Default)]
 pub struct Store {
     /// The first key, if there is any.
+    #[doc(hidden)]
     pub identity: Option<Identity>,
+    #[doc(hidden)]
     pub trusted: Vec<CertificateDer<'static>>,
 }
 
