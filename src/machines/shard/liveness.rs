@@ -9,7 +9,8 @@
 //! timeout is left for finding another member.
 //!
 //! A library takes any packet for a sign that it is connected. So a *quiet* client, whose ping is overdue, gets no watch
-//! event until it is heard again, and a reply to it touches its session. That holds on a standalone server too.
+//! event until it is heard again, and a reply to it touches its session. That holds on a standalone server too
+//! (`zab/sessions.md`, rule L5).
 
 use ringkeeper_state::mail::{Lease, ToReplica};
 use ringkeeper_wire::base::{ConnId, Instant, Now, SessionId};

@@ -44,6 +44,7 @@ impl Member {
         core.zxids.proposed = last;
         self.learner_sync.move_uncommitted_to_log();
 
+        // Two things name a leader without an election: a planned epoch, and an appointment (`Voting::appoint`).
         let planned = self.epoch_change.next_leader(self.ensemble.voting.leader());
         let appointed = self.ensemble.voting.take_appointment();
         let appointed = if self.data.may_vote { appointed } else { None };
@@ -53,7 +54,7 @@ impl Member {
         }
         self.role = Role::Looking;
         if let Some(hold) = &mut self.clients.hold {
-            hold.on_plan_failed();
+            hold.on_plan_failed(); // If an epoch was announced, this election replaces it.
         }
         core.telemetry.metrics.count(Counter::LookingCount);
         let durable = if self.data.may_vote { core.storage.durable() } else { None };
@@ -73,6 +74,7 @@ impl Member {
         self.ensemble.voting.tick_election(cx);
     }
 
+    /// Callers wait while a list of servers is on its way to disk (`awaits_files`).
     fn begin_next_round(&mut self, cx: &mut Context<'_>) {
         let durable = if self.data.may_vote { cx.core.storage.durable() } else { None };
         let origin = self.data.origin(cx.core);
@@ -108,7 +110,7 @@ impl Member {
             following.on_notification(from, &notification, self.ensemble.voting.leader());
         }
 
-        // It may carry a newer list of servers, or the guests of a reconfiguration.
+        // It may carry a newer list of servers, or *guests*: new hosts that a reconfig needs for its quorum.
         let newer = self.ensemble.voting.election_mut().newer_view(from, &notification);
         if let Some(view) = newer
             && is_looking
@@ -120,7 +122,7 @@ impl Member {
         let guests = self.ensemble.voting.election().guests(from, &notification);
         self.ensemble.admit_guests(guests, cx);
 
-        // The election counts or answers it.
+        // The election counts or answers it, unless it votes for a disputed leader or a server of another ensemble.
         let is_ignored = is_looking && self.ensemble.voting.is_for_an_opponent(&notification);
         if !is_ignored {
             cx.steps.election(|out| {
