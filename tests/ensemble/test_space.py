@@ -283,8 +283,11 @@ def test_purge_by_hand():
 def test_a_start_purges():
     """No member has room for an epoch before it has purged."""
     with small(3, settings=f"snapCount=20\n{FORBIDDEN}") as cluster:
-        writer = Writer(leader := cluster.leader())
-        writer.write(leader, 150)
+        writer = Writer(cluster.leader())
+        # A member that lags would have no old snapshots to purge.
+        for member in cluster.members:
+            writer.write(member, 50)
+        cluster.settle()
         for member in cluster.members:
             member.kill()
         for member in cluster.members:
