@@ -248,3 +248,47 @@ fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
         })
     });
 }
+
+#[test]
+fn such_a_refusal_comes_while_another_client_waits_for_a_sync() {
+    scenario(&calm(), "a refused session's write answers no sync", Invariant(62), |s| {
+        let [leader, new_home, old_home] = s.roles();
+        s.connect_to(old_home)?;
+        s.dial_member(0, new_home, 40_000)?;
+        s.wait(500)?;
+        let bystander = s.clients[0].link;
+        s.place(old_home, 100, None);
+        let xid = s.clients[CLIENT].next_xid;
+        s.submit(set(b"refused"));
+        s.wait(5)?;
+        s.connect_to(new_home)?;
+        s.cut(new_home, leader);
+        s.ask(0, vec![set(b"before the sync"), Op::Sync { path: "/".into() }]);
+        s.wait(5)?;
+        s.clients[CLIENT].next_xid = xid;
+        s.submit(set(b"lost with the leader"));
+        s.until_mark("no write is resubmitted behind a refusal")?;
+        s.stop(leader);
+        s.wait(3_000)?;
+        s.until_promised(&[62], "the bystander has its answers", |s| {
+            s.clients[0].link == bystander && s.clients[0].asked.is_empty()
+        })
+    });
+}
+
+#[test]
+fn a_request_waits_at_a_paused_leader_and_its_learner_dies() {
+    scenario(&calm(), "a queued request is a touch", Invariant(19), |s| {
+        let [leader, follower, other] = s.roles();
+        s.outwait_absent_members()?;
+        s.connect_for(leader, 10_000)?;
+        s.abandon_connection();
+        s.wait(5_000)?;
+        s.pause_for(other, 900);
+        s.pause_for(leader, 500);
+        s.call(follower, 10_000)?;
+        s.wait(10)?;
+        s.stop(follower);
+        s.wait(15_000)
+    });
+}

@@ -170,6 +170,10 @@ impl FollowHandler<'_> {
         answer: &mut Answer,
         core: &Core,
     ) {
+        // Rule O8: this refusal may be an older connection's, so it shows nothing of what the leader has read from here.
+        if matches!(answer.kind, AnswerKind::Hangup) && mark("a refused session's write answers no sync") {
+            return;
+        }
         let requests = &mut self.clients.requests;
         // A failure names no operation, so it matches any write. If this connection has an earlier sync with the same
         // xid, the client would take the sync's success for the answer to its write.
