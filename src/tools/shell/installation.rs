@@ -135,9 +135,10 @@ pub fn read_properties(file: &Path) -> Result<Properties, String> {
     Ok(entries.into_iter().map(|entry| (entry.key, entry.value.trim().to_owned())).collect())
 }
 
-/// Prints a line. As Apache's scripts do, it goes on when nobody reads.
+/// Prints a line in one write, which the exit of another thread cannot cut. As Apache's scripts do, it goes on when
+/// nobody reads.
 pub fn out(line: impl Display) {
-    let _ = writeln!(io::stdout(), "{line}");
+    let _ = io::stdout().write_all(format!("{line}\n").as_bytes());
 }
 
 /// As [`out`], on standard error.

@@ -118,6 +118,7 @@ pub fn run(installation: Installation, mut words: &[String]) -> ExitCode {
             }
         }
     }
+    cli.finish_events();
     // Only `quit` and `close` end the session. Without them its ephemeral znodes stay until it expires.
     std::mem::forget(cli.client);
     ExitCode::from(cli.exit_code)
@@ -150,7 +151,15 @@ impl ZkCli {
         Ok(())
     }
 
+    /// Waits until the events so far are printed. Later ones are not printed.
+    fn finish_events(&self) {
+        if let Some(client) = &self.client {
+            client.listen(drop);
+        }
+    }
+
     fn close(&mut self) {
+        self.finish_events();
         if self.alive().is_some() {
             self.tell("Closed", "None", "null");
         }
