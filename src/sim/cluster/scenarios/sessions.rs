@@ -222,20 +222,27 @@ fn a_client_pings_and_leaves_its_replies_unread() {
     });
 }
 
+/// The client sends `late` through a far member, and moves on before the leader has it. The leader hears nothing more
+/// of its new member, and its next request has the xid of `late`. Returns the leader and the new member.
+fn move_and_reuse_xid(s: &mut Script, late: Op) -> Step<[usize; 2]> {
+    let [leader, new_home, old_home] = s.roles();
+    s.connect_to(old_home)?;
+    s.wait(500)?;
+    s.place(old_home, 100, None);
+    let xid = s.clients[CLIENT].next_xid;
+    s.submit(late);
+    s.wait(5)?;
+    s.connect_to(new_home)?;
+    s.cut(new_home, leader);
+    s.clients[CLIENT].next_xid = xid;
+    Ok([leader, new_home])
+}
+
 #[test]
 fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
     const MARK: &str = "no write is resubmitted behind a refusal";
     scenario(&calm(), MARK, Invariant(6), |s| {
-        let [leader, new_home, old_home] = s.roles();
-        s.connect_to(old_home)?;
-        s.wait(500)?;
-        s.place(old_home, 100, None);
-        let xid = s.clients[CLIENT].next_xid;
-        s.submit(set(b"refused"));
-        s.wait(5)?;
-        s.connect_to(new_home)?;
-        s.cut(new_home, leader);
-        s.clients[CLIENT].next_xid = xid;
+        let [leader, new_home] = move_and_reuse_xid(s, set(b"refused"))?;
         s.submit(set(b"lost with the leader"));
         s.submit(set(b"must not follow it"));
         s.until_mark(MARK)?;
@@ -250,45 +257,77 @@ fn the_refusal_of_an_old_connections_write_has_the_xid_of_a_new_write() {
 }
 
 #[test]
+fn an_old_connections_close_has_the_xid_of_a_new_write() {
+    scenario(&calm(), "any connection may close its session", Invariant(6), |s| {
+        move_and_reuse_xid(s, Op::CloseSession)?;
+        s.submit(Op::Delete { path: "/absent".into(), version: -1 });
+        s.wait(500)
+    });
+}
+
+/// Both connections send `op`, and between them a bystander sends a sync. The leader dies at `mark`.
+fn reuse_xid_behind_a_sync(s: &mut Script, op: Op, mark: &str) -> Step {
+    let [_, new_home] = s.roles();
+    s.dial_member(0, new_home, 40_000)?;
+    let [leader, _] = move_and_reuse_xid(s, op.clone())?;
+    let bystander = s.clients[0].link;
+    s.ask(0, vec![set(b"before the sync"), Op::Sync { path: "/".into() }]);
+    s.wait(5)?;
+    s.submit(op);
+    s.until_mark(mark)?;
+    s.stop(leader);
+    s.wait(3_000)?;
+    s.until_promised(&[62], "the bystander has its answers", |s| {
+        s.clients[0].link == bystander && s.clients[0].asked.is_empty()
+    })
+}
+
+#[test]
 fn such_a_refusal_comes_while_another_client_waits_for_a_sync() {
     scenario(&calm(), "a refused session's write answers no sync", Invariant(62), |s| {
-        let [leader, new_home, old_home] = s.roles();
-        s.connect_to(old_home)?;
-        s.dial_member(0, new_home, 40_000)?;
-        s.wait(500)?;
-        let bystander = s.clients[0].link;
-        s.place(old_home, 100, None);
-        let xid = s.clients[CLIENT].next_xid;
-        s.submit(set(b"refused"));
-        s.wait(5)?;
-        s.connect_to(new_home)?;
-        s.cut(new_home, leader);
-        s.ask(0, vec![set(b"before the sync"), Op::Sync { path: "/".into() }]);
-        s.wait(5)?;
-        s.clients[CLIENT].next_xid = xid;
-        s.submit(set(b"lost with the leader"));
-        s.until_mark("no write is resubmitted behind a refusal")?;
-        s.stop(leader);
-        s.wait(3_000)?;
-        s.until_promised(&[62], "the bystander has its answers", |s| {
-            s.clients[0].link == bystander && s.clients[0].asked.is_empty()
-        })
+        reuse_xid_behind_a_sync(s, set(b"refused or lost"), "no write is resubmitted behind a refusal")
     });
 }
 
 #[test]
-fn a_request_waits_at_a_paused_leader_and_its_learner_dies() {
+fn such_a_close_comes_while_another_client_waits_for_a_sync() {
+    const MARK: &str = "a close answers no sync of another client";
+    scenario(&calm(), MARK, Invariant(62), |s| reuse_xid_behind_a_sync(s, Op::CloseSession, MARK));
+}
+
+/// The client's handshake waits in the queue of a leader that has paused, until the handshake's member dies.
+fn lose_a_queued_handshake(s: &mut Script) -> Step {
+    let [leader, follower, other] = s.roles();
+    s.pause_for(other, 900);
+    s.pause_for(leader, 500);
+    s.call(follower, 10_000)?;
+    s.wait(10)?;
+    s.stop(follower);
+    s.wait(15_000)
+}
+
+#[test]
+fn a_handshake_waits_at_a_paused_leader_and_its_learner_dies() {
     scenario(&calm(), "a queued request is a touch", Invariant(19), |s| {
-        let [leader, follower, other] = s.roles();
+        let [leader] = s.roles();
         s.outwait_absent_members()?;
         s.connect_for(leader, 10_000)?;
         s.abandon_connection();
         s.wait(5_000)?;
-        s.pause_for(other, 900);
-        s.pause_for(leader, 500);
-        s.call(follower, 10_000)?;
-        s.wait(10)?;
-        s.stop(follower);
-        s.wait(15_000)
+        lose_a_queued_handshake(s)
+    });
+}
+
+#[test]
+fn the_session_of_such_a_handshake_has_been_silent_since_the_last_epoch() {
+    scenario(&calm(), "a queued handshake is recorded", Invariant(19), |s| {
+        let [_, successor] = s.roles();
+        s.outwait_absent_members()?;
+        s.connect_for(successor, 10_000)?;
+        s.abandon_connection();
+        s.wait(2_000)?;
+        s.let_lead(successor)?;
+        s.wait(7_000)?;
+        lose_a_queued_handshake(s)
     });
 }

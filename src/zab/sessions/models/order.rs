@@ -37,6 +37,8 @@ enum Rule {
     RefusalHangsUp,
     /// O8.
     RefusalDisowns,
+    /// O9.
+    CloseAnswersOnlyClose,
 }
 
 /// How the client numbers its writes.
@@ -50,6 +52,8 @@ enum Xids {
 struct Order {
     without: Option<Rule>,
     xids: Xids,
+    /// The first write is a `closeSession`, which the leader takes from any member, and so in any order.
+    closes_first: bool,
     connections: usize,
     writes: u8,
     elections: u8,
@@ -169,6 +173,10 @@ impl Order {
         self.without != Some(rule)
     }
 
+    fn is_close(&self, request: Request) -> bool {
+        self.closes_first && matches!(request, Request::Write { number: 0, .. })
+    }
+
     fn submit(&self, member: &mut Member, request: Request) {
         if member.is_holding {
             member.held.push(request);
@@ -223,7 +231,8 @@ impl Order {
         let write = member.unanswered.remove(oldest);
         let conn = write.conn();
         let is_hung_up = member.matches.iter().any(|it| it.write.conn() == conn && it.answer == Answer::Hangup);
-        let answer = if !takes_effect && self.has(Rule::RefusalHangsUp) {
+        let is_foreign = self.is_close(logged) && !self.is_close(write) && self.has(Rule::CloseAnswersOnlyClose);
+        let answer = if is_foreign || !takes_effect && self.has(Rule::RefusalHangsUp) {
             Answer::Hangup
         } else if member.owner == Some(conn) && !is_hung_up {
             Answer::Reply
@@ -344,7 +353,7 @@ impl Model for Order {
                 let is_home = s.home.is_none_or(|home| home == at) || !self.has(Rule::LeaderChecksOwner);
                 let takes_effect = is_home || matches!(request, Request::Move { .. });
                 s.home = if takes_effect { Some(at) } else { s.home };
-                s.log.push((request, takes_effect));
+                s.log.push((request, takes_effect || self.is_close(request)));
             }
             Step::Learn(at) => self.learn(&mut s, at)?,
             Step::Commit => s.committed = s.log.len().min(s.committed + 1),
@@ -380,11 +389,15 @@ impl Model for Order {
         } else {
             properties.push(Property::always(NOT_CONFUSED, |_, s: &State| s.mismatches().next().is_none()));
         }
+        if self.closes_first {
+            properties.retain(|property| ![ORDERED, OWN_WRITES].contains(&property.name));
+        }
         properties
     }
 }
 
-const SMALL: Order = Order { without: None, xids: Xids::PerSession, connections: 2, writes: 2, elections: 2 };
+const SMALL: Order =
+    Order { without: None, xids: Xids::PerSession, closes_first: false, connections: 2, writes: 2, elections: 2 };
 const REUSED_XIDS: Order = Order { xids: Xids::PerConnection, ..SMALL };
 
 #[test]
@@ -397,6 +410,13 @@ fn writes_take_effect_once_and_in_order() {
 #[test]
 fn a_reused_xid_leaves_no_gap_and_gets_no_reply_of_another_write() {
     must_hold(Order { writes: if is_large() { 4 } else { 3 }, ..REUSED_XIDS });
+}
+
+#[test]
+fn an_old_connections_close_is_no_reply_to_a_write() {
+    let model = Order { closes_first: true, ..REUSED_XIDS };
+    must_hold(model);
+    must_break(Order { without: Some(Rule::CloseAnswersOnlyClose), ..model }, OWN_REPLY);
 }
 
 #[test]

@@ -48,6 +48,19 @@ impl Queued {
             _ => None,
         }
     }
+
+    /// The session that this request touches, and the timeout if it is a handshake. The shards report the other
+    /// requests of this member's own clients.
+    fn touch(&self) -> Option<(SessionId, Option<i32>)> {
+        match self {
+            Queued::Forwarded(_, MasterEffect::Request { request, .. }) => Some((request.session, None)),
+            Queued::Forwarded(_, MasterEffect::Revalidate { session, timeout_ms, .. })
+            | Queued::Mail(ToReplica::Connect(Connect { session, timeout_ms, .. })) => {
+                Some((*session, Some(*timeout_ms)))
+            }
+            _ => None,
+        }
+    }
 }
 
 impl Member {
@@ -73,6 +86,26 @@ impl Member {
             }
             Role::Resting | Role::Looking => false,
         }
+    }
+
+    /// Rule E7: on a leader the request is a touch at once, because it may be dropped from the queue.
+    #[cold]
+    pub(in super::super) fn enqueue(&mut self, request: Queued, cx: &mut Context<'_>) {
+        let sessions = &mut cx.core.sessions;
+        if self.role.leads()
+            && let Some((session, asked_ms)) = request.touch()
+            && sessions.table.contains(session)
+            && mark("a queued request is a touch")
+        {
+            sessions.table.vouch(session, sessions.clock.now(), asked_ms);
+            // Only a handshake: the record learns of other requests from reports, and a resubmitted one may be old.
+            if let Some(timeout_ms) = asked_ms
+                && mark("a queued handshake is recorded")
+            {
+                self.clients.leases.touches.touch(session, timeout_ms, cx.now.mono);
+            }
+        }
+        self.clients.queued.push(request);
     }
 
     /// Submits all queued requests in their order. `closed`: connections that have closed before the wait.

@@ -24,7 +24,7 @@ impl Member {
             ToReplica::Submit(_) | ToReplica::Connect(_) | ToReplica::Gone { .. }
                 if self.holds_requests(cx.now.mono) =>
             {
-                self.clients.queued.push(Queued::Mail(mail))
+                self.enqueue(Queued::Mail(mail), cx)
             }
             ToReplica::Submit(submit) => self.on_submit(submit, cx),
             ToReplica::Connect(connect) => self.on_connect(connect, cx),

@@ -33,19 +33,6 @@ use super::write_path::on_quorum;
 use crate::replica::restored_epoch::epoch_after_prepared;
 use crate::replica::{EpochFile, PeerEffect};
 
-/// A queued request or handshake is a touch at once: it is dropped if its learner's link ends first.
-#[cold]
-fn touch_on_arrival(effect: &MasterEffect, cx: &mut Context<'_>) {
-    let (session, timeout_ms) = match effect {
-        MasterEffect::Request { request, .. } => (request.session, None),
-        MasterEffect::Revalidate { session, timeout_ms, .. } => (*session, Some(*timeout_ms)),
-        _ => return,
-    };
-    if mark("a queued request is a touch") {
-        cx.core.sessions.table.vouch(session, cx.core.sessions.clock.now(), timeout_ms);
-    }
-}
-
 /// Answers a client of this leader after its earlier requests, once a quorum confirms that this server still leads.
 pub(super) fn answer_when_confirmed(leader: &mut Leader, origin: Origin, kind: AnswerKind, cx: &mut Context<'_>) {
     let entry = cx.core.answer_entry(origin, kind);
@@ -200,8 +187,7 @@ impl Member {
             MasterEffect::Request { link, .. } | MasterEffect::Revalidate { link, .. }
                 if self.role.leads() && self.holds_requests(cx.now.mono) =>
             {
-                touch_on_arrival(&effect, cx);
-                self.clients.queued.push(Queued::Forwarded(link, effect));
+                self.enqueue(Queued::Forwarded(link, effect), cx);
             }
             MasterEffect::Request { link, request, ids } => {
                 self.resume_reconfig_of(request.session, cx);

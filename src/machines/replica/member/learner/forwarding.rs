@@ -7,7 +7,7 @@
 //! Some clients count their xids anew on each connection, so a session that comes back may use a cxid twice. The
 //! requests of its old connection therefore stay in line: every forwarded request becomes exactly one transaction, in
 //! order, and those of another member's connection come before the leader confirms the session's move to this one.
-//! Only their refusals can come later (rule O8).
+//! Only their refusals and a `closeSession` can come later (rules O8 and O9).
 //!
 //! When the session moves away, the logged move ends its connection here. Where no move is logged, `apply_and_answer`
 //! ends it at the first transaction that has a write's cxid but cannot come from that write (`matching.rs`).
@@ -132,11 +132,12 @@ impl FollowHandler<'_> {
         let to = write.origin;
         let is_upgrade = to == UPGRADE_ORIGIN;
 
-        // In three cases a transaction with the write's session and cxid may be *foreign*: from another request.
+        // In four cases a transaction with the write's session and cxid may be *foreign*: from another request.
         let may_be_from_a_server = cxid.0 <= 0; // As a move or an expiry.
         let may_have_moved = self.clients.moves.doubts(session);
         let are_moves_unlogged = || self.following.learner.leader_ability() < Ability::LogsMoves;
-        let may_be_foreign = may_be_from_a_server || may_have_moved || are_moves_unlogged();
+        let is_close = matches!(txn, Txn::CloseSession { .. }) && mark("any connection may close its session");
+        let may_be_foreign = may_be_from_a_server || may_have_moved || is_close || are_moves_unlogged();
         let is_own = !may_be_foreign || may_have_caused(write.op, &write.body, txn);
         core.writers.on_proposed(session, zxid, is_own.then_some(&write.ids), &core.settings.rules.auth);
         if !is_own {
@@ -152,11 +153,22 @@ impl FollowHandler<'_> {
         // Only a `Proposed` write is submitted again if its transaction is truncated (rule O6).
         let is_repeatable = matches!(answer.kind, AnswerKind::Reply { .. }) || is_upgrade;
         *state = if is_repeatable { State::Proposed(zxid) } else { State::Done };
-        if self.clients.requests.has_syncs() {
+        if self.clients.requests.has_syncs() && !self.must_not_overtake_syncs(&answer, is_close) {
             let may_be_foreign_failure = may_be_foreign && (matches!(txn, Txn::Error { .. }) || txn.is_failed_multi());
             self.review_syncs(id, header, may_be_foreign_failure, &mut answer, core);
         }
         if is_upgrade { None } else { Some(answer) }
+    }
+
+    /// Rules O8 and O9: a refusal or a close may be an older connection's. So neither shows that the leader has read
+    /// the syncs of other clients.
+    fn must_not_overtake_syncs(&self, answer: &Answer, is_close: bool) -> bool {
+        if matches!(answer.kind, AnswerKind::Hangup) {
+            return mark("a refused session's write answers no sync");
+        }
+        is_close
+            && self.clients.requests.client_syncs().any(|sync| sync.origin != answer.to)
+            && mark("a close answers no sync of another client")
     }
 
     /// The transaction of `write` has come while syncs are unanswered. Notes that it has overtaken the earlier ones,
@@ -170,10 +182,6 @@ impl FollowHandler<'_> {
         answer: &mut Answer,
         core: &Core,
     ) {
-        // Rule O8: this refusal may be an older connection's, so it shows nothing of what the leader has read from here.
-        if matches!(answer.kind, AnswerKind::Hangup) && mark("a refused session's write answers no sync") {
-            return;
-        }
         let requests = &mut self.clients.requests;
         // A failure names no operation, so it matches any write. If this connection has an earlier sync with the same
         // xid, the client would take the sync's success for the answer to its write.
