@@ -48,8 +48,8 @@ const PURE: &[&str] = &["wire", "auth", "state", "history", "zab", "machines", "
 
 /// The packages that they may use, for computing alone. src/ARCHITECTURE.md has the exception for TLS.
 const COMPUTING: &str = "base64 bytes cbc crc32c crc32fast der des digest foldhash hashbrown hmac md-5 memchr p12-keystore p256 p384 \
-    p521 pkcs12 rc2 rcgen rustls rustls-webpki serde serde_json sha1 sha2 sha3 shlex smallvec subtle time tracing triomphe \
-    x509-parser zerocopy";
+    p521 pkcs12 rc2 rcgen rustls rustls-webpki serde serde_json sha1 sha2 sha3 shlex smallvec subtle thiserror time tracing \
+    triomphe x509-parser zerocopy";
 
 #[test]
 fn the_pure_crates_depend_on_no_runtime() {

@@ -33,19 +33,15 @@ pub fn tree_rules() -> TreeRules {
 }
 
 /// Why a conversion failed. The destination is unchanged.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum ConvertError {
-    Io {
-        path: PathBuf,
-        error: std::io::Error,
-    },
+    #[error("{path}: {error}")]
+    Io { path: PathBuf, error: std::io::Error },
     /// A file is damaged. `offset` is in (uncompressed) bytes from its start.
-    Bad {
-        path: PathBuf,
-        offset: u64,
-        what: String,
-    },
+    #[error("{path} at offset {offset}: {what}")]
+    Bad { path: PathBuf, offset: u64, what: String },
     /// The command cannot convert these directories.
+    #[error("{0}")]
     Refused(String),
 }
 
@@ -59,18 +55,6 @@ impl ConvertError {
         }
     }
 }
-
-impl std::fmt::Display for ConvertError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            ConvertError::Io { path, error } => write!(f, "{}: {error}", path.display()),
-            ConvertError::Bad { path, offset, what } => write!(f, "{} at offset {offset}: {what}", path.display()),
-            ConvertError::Refused(why) => f.write_str(why),
-        }
-    }
-}
-
-impl std::error::Error for ConvertError {}
 
 /// The result of a conversion.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -75,76 +75,38 @@ pub fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
 }
 
 /// Why a server must not use these directories. The text says what to do, and ends with its code.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LayoutError {
-    Swapped {
-        snapshots: PathBuf,
-        journal: PathBuf,
-    },
-    JournalInDataDir {
-        snapshots: PathBuf,
-        journal: PathBuf,
-    },
+    #[error(
+        "dataDir and dataLogDir are swapped: {snapshots} has a journal, and {journal} has snapshots or epochs. \
+         Exchange the two settings, or their mounts [RK2010]"
+    )]
+    Swapped { snapshots: PathBuf, journal: PathBuf },
+    #[error(
+        "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
+         {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them [RK2010]"
+    )]
+    JournalInDataDir { snapshots: PathBuf, journal: PathBuf },
     /// Snapshots or epochs.
-    SnapshotsInLogDir {
-        snapshots: PathBuf,
-        journal: PathBuf,
-    },
+    #[error(
+        "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
+         journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them \
+         [RK2010]"
+    )]
+    SnapshotsInLogDir { snapshots: PathBuf, journal: PathBuf },
     /// The setting `key` names `dir`, but the data is one level below, in `inner`.
-    DataBelow {
-        key: &'static str,
-        dir: PathBuf,
-        inner: PathBuf,
-    },
+    #[error(
+        "{key} {dir} has no data, but {inner} has: name that directory. If this server is to start without that \
+         data, move it out of {dir} [RK2011]"
+    )]
+    DataBelow { key: &'static str, dir: PathBuf, inner: PathBuf },
     /// The setting `key` names a folder like `ringkeeper` or `version-2`, and not the directory above it.
-    InnerFolder {
-        key: &'static str,
-        dir: PathBuf,
-    },
+    #[error(
+        "{key} {dir} has data files directly in it, and not in a folder {OURS} or {APACHE}: name the directory above \
+         it, or move the files into such a folder [RK2011]"
+    )]
+    InnerFolder { key: &'static str, dir: PathBuf },
 }
-
-impl std::fmt::Display for LayoutError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            LayoutError::Swapped { snapshots, journal } => write!(
-                f,
-                "dataDir and dataLogDir are swapped: {0} has a journal, and {1} has snapshots or epochs. \
-                 Exchange the two settings, or their mounts [RK2010]",
-                snapshots.display(),
-                journal.display()
-            ),
-            LayoutError::JournalInDataDir { snapshots, journal } => write!(
-                f,
-                "dataDir has a journal, which belongs into dataLogDir. If that setting is new, move the files \
-                 {0}/journal.* to {1}/ (create it). If the two directories are swapped, exchange them [RK2010]",
-                snapshots.display(),
-                journal.display()
-            ),
-            LayoutError::SnapshotsInLogDir { snapshots, journal } => write!(
-                f,
-                "dataLogDir has snapshots or epochs, which belong into dataDir. If that setting is new, move all files but \
-                 journal.* from {1} to {0}/ (create it). If the two directories are swapped, exchange them [RK2010]",
-                snapshots.display(),
-                journal.display()
-            ),
-            LayoutError::DataBelow { key, dir, inner } => write!(
-                f,
-                "{key} {0} has no data, but {1} has: name that directory. If this server is to start without \
-                 that data, move it out of {0} [RK2011]",
-                dir.display(),
-                inner.display()
-            ),
-            LayoutError::InnerFolder { key, dir } => write!(
-                f,
-                "{key} {} has data files directly in it, and not in a folder {OURS} or {APACHE}: name the directory above it, \
-                 or move the files into such a folder [RK2011]",
-                dir.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for LayoutError {}
 
 impl From<LayoutError> for String {
     fn from(error: LayoutError) -> String {

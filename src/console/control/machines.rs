@@ -1,7 +1,6 @@
 //! Calls into the state machines. A machine call is a short function that an executor runs on its machine, within a
 //! turn.
 
-use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -24,21 +23,12 @@ pub type MachineCall<M, E> = Box<dyn FnOnce(&mut M, Now, &mut E) + Send>;
 pub type CallSender<M, E> = Box<dyn Fn(MachineCall<M, E>) + Send + Sync>;
 
 /// Why the machines gave no answer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unanswered {
+    #[error("the server is still reading its data")]
     Starting,
+    #[error("a core of the server has not answered for {} s", limits::MACHINE_CALL_MS / 1000)]
     Silent,
-}
-
-impl fmt::Display for Unanswered {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Unanswered::Starting => f.write_str("the server is still reading its data"),
-            Unanswered::Silent => {
-                write!(f, "a core of the server has not answered for {} s", limits::MACHINE_CALL_MS / 1000)
-            }
-        }
-    }
 }
 
 /// A handle to the replica and the shards of this server.

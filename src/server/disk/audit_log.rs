@@ -55,23 +55,15 @@ struct AuditQueue {
 }
 
 /// Why there can be no audit log.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum AuditError {
+    #[error(
+        "the audit log {path} cannot be written: {error}; make it writable, or name another file in \
+         ringkeeper.auditFile"
+    )]
     Open { path: PathBuf, error: io::Error },
+    #[error("no thread for the audit log: {0}")]
     NoThread(io::Error),
-}
-
-impl std::fmt::Display for AuditError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            AuditError::Open { path, error } => write!(
-                f,
-                "the audit log {} cannot be written: {error}; make it writable, or name another file in ringkeeper.auditFile",
-                path.display()
-            ),
-            AuditError::NoThread(error) => write!(f, "no thread for the audit log: {error}"),
-        }
-    }
 }
 
 impl AuditLog {

@@ -92,24 +92,13 @@ pub enum NotPersisted {
 }
 
 /// A write has failed for good.
+#[derive(Debug, thiserror::Error)]
 pub enum PersistError {
-    Epoch {
-        path: PathBuf,
-        error: io::Error,
-    },
+    #[error("cannot write {path}: {}", error_with_advice(.error))]
+    Epoch { path: PathBuf, error: io::Error },
     /// The error names the file.
+    #[error("{0}")]
     Lists(io::Error),
-}
-
-impl std::fmt::Display for PersistError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            PersistError::Epoch { path, error } => {
-                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
-            }
-            PersistError::Lists(error) => write!(f, "{error}"),
-        }
-    }
 }
 
 /// Writes in the order of the requests, and reports each write that is on disk.

@@ -25,61 +25,34 @@ pub struct Label {
 }
 
 /// Why a server must not start on this data. Some texts end with their code.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    Unreadable {
-        path: PathBuf,
-        error: io::Error,
-    },
+    #[error("{path}: {}", error_with_advice(.error))]
+    Unreadable { path: PathBuf, error: io::Error },
     /// The error names the file.
+    #[error("{0}")]
     NotesUnreadable(io::Error),
     /// The two folders have different identities.
-    TwoEnsembles {
-        snapshots: PathBuf,
-        one: EnsembleId,
-        journal: PathBuf,
-        other: EnsembleId,
-    },
+    #[error(
+        "{snapshots} has the identity {one}, but {journal} has {other}: one of them belongs to another server. Mount \
+         the right volume; nothing was changed [RK2005]"
+    )]
+    TwoEnsembles { snapshots: PathBuf, one: EnsembleId, journal: PathBuf, other: EnsembleId },
     /// A standalone server has found a member's data.
-    MembersData {
-        folder: PathBuf,
-    },
+    #[error(
+        "{folder} has the data of a member of an ensemble, but the configuration lists no other servers. Alone it \
+         would take writes that the ensemble does not know. Put the server.N lines back, or run `ringkeeper detach` \
+         if it is to be a standalone server for good [RK2006]"
+    )]
+    MembersData { folder: PathBuf },
     /// The data's list of servers, of this version, has no server in common with the configuration.
-    DisownedList {
-        disowned: i64,
-    },
+    #[error(
+        "the data has a list of servers (version {disowned:x}) that shares none with the configuration. With both, \
+         two ensembles might take writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or \
+         run `ringkeeper detach` if these servers are to be an ensemble of their own [RK2007]"
+    )]
+    DisownedList { disowned: i64 },
 }
-
-impl std::fmt::Display for IdentityError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            IdentityError::Unreadable { path, error } => write!(f, "{}: {}", path.display(), error_with_advice(error)),
-            IdentityError::NotesUnreadable(error) => write!(f, "{error}"),
-            IdentityError::TwoEnsembles { snapshots, one, journal, other } => write!(
-                f,
-                "{} has the identity {one}, but {} has {other}: one of them belongs to another server. Mount the right \
-                 volume; nothing was changed [RK2005]",
-                snapshots.display(),
-                journal.display()
-            ),
-            IdentityError::MembersData { folder } => write!(
-                f,
-                "{} has the data of a member of an ensemble, but the configuration lists no other servers. Alone it would take writes \
-                 that the ensemble does not know. Put the server.N lines back, or run `ringkeeper detach` if it is to be a \
-                 standalone server for good [RK2006]",
-                folder.display()
-            ),
-            IdentityError::DisownedList { disowned } => write!(
-                f,
-                "the data has a list of servers (version {disowned:x}) that shares none with the configuration. With both, two \
-                 ensembles might take writes. Start with the ensemble's present list (`ringkeeper inspect` shows it), or run \
-                 `ringkeeper detach` if these servers are to be an ensemble of their own [RK2007]"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for IdentityError {}
 
 impl From<IdentityError> for String {
     fn from(error: IdentityError) -> String {

@@ -50,22 +50,12 @@ struct Writer {
 }
 
 /// Why a batch is not on disk.
+#[derive(Debug, thiserror::Error)]
 enum JournalError {
+    #[error("cannot open {path}: {}", error_with_advice(.error))]
     Open { path: PathBuf, error: io::Error },
+    #[error("cannot write {path}: {}", error_with_advice(.error))]
     Write { path: PathBuf, error: io::Error },
-}
-
-impl std::fmt::Display for JournalError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            JournalError::Open { path, error } => {
-                write!(f, "cannot open {}: {}", path.display(), error_with_advice(error))
-            }
-            JournalError::Write { path, error } => {
-                write!(f, "cannot write {}: {}", path.display(), error_with_advice(error))
-            }
-        }
-    }
 }
 
 impl JournalThread {

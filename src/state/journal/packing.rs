@@ -3,8 +3,6 @@
 //! A segment is closed when a batch has landed in a later one. That batch is also the proof that all of the segment was
 //! found: damage to the last batch would otherwise look like its end, and be packed away.
 
-use std::fmt;
-
 use ringkeeper_wire::base::{Zxid, limits};
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{I64, U32, U64};
@@ -36,27 +34,14 @@ pub struct Ends {
 }
 
 /// Why a segment cannot be packed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum PackError {
+    #[error("{0}")]
     Walk(WalkError),
     /// The batches end at `offset`, and the next segment does not continue them.
-    NotContinued {
-        offset: u64,
-    },
+    #[error("its batches end at offset {offset}, and the next segment does not continue them")]
+    NotContinued { offset: u64 },
 }
-
-impl fmt::Display for PackError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            PackError::Walk(error) => error.fmt(f),
-            PackError::NotContinued { offset } => {
-                write!(f, "its batches end at offset {offset}, and the next segment does not continue them")
-            }
-        }
-    }
-}
-
-impl std::error::Error for PackError {}
 
 impl From<WalkError> for PackError {
     fn from(error: WalkError) -> PackError {

@@ -13,7 +13,8 @@ use super::batch::{BatchHeader, FORMAT};
 use super::{BatchId, SegmentId};
 
 /// The journal is damaged: where, how, and what an operator can do about it.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{} at offset {offset}: {what}; {advice}", .segment.file_name())]
 pub struct Damage {
     pub segment: SegmentId,
     /// Bytes from the segment's start.
@@ -21,14 +22,6 @@ pub struct Damage {
     pub what: String,
     pub advice: String,
 }
-
-impl std::fmt::Display for Damage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} at offset {}: {}; {}", self.segment.file_name(), self.offset, self.what, self.advice)
-    }
-}
-
-impl std::error::Error for Damage {}
 
 /// One segment file that holds part of the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

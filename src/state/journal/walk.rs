@@ -5,7 +5,7 @@
 //! batch is missing, or not written yet. Only the caller knows how far it must get.
 
 use std::collections::VecDeque;
-use std::{fmt, io};
+use std::io;
 
 use ringkeeper_wire::base::Zxid;
 
@@ -25,61 +25,28 @@ pub fn starts_after(segment: SegmentId, front: &[u8]) -> Option<Zxid> {
 }
 
 /// Why a [`Walk`] cannot go on.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum WalkError {
-    Unreadable {
-        segment: SegmentId,
-        error: io::Error,
-    },
+    #[error("{}: {error}", .segment.file_name())]
+    Unreadable { segment: SegmentId, error: io::Error },
     /// The batch at `offset` has valid checksums, but does not continue the journal.
-    Broken {
-        segment: SegmentId,
-        offset: u64,
-        fault: ChainFault,
-    },
+    #[error("{} at offset {offset}: {fault}", .segment.file_name())]
+    Broken { segment: SegmentId, offset: u64, fault: ChainFault },
 }
 
 /// How a batch fails to continue the journal.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChainFault {
-    Unchained {
-        batch: BatchId,
-        previous: BatchId,
-    },
+    #[error("batch {} does not continue batch {}", .batch.0, .previous.0)]
+    Unchained { batch: BatchId, previous: BatchId },
+    #[error("a record is too short")]
     ShortRecord,
-    ZxidOrder {
-        zxid: Zxid,
-        previous: Zxid,
-    },
+    #[error("zxid {zxid} follows {previous}")]
+    ZxidOrder { zxid: Zxid, previous: Zxid },
     /// The header names this last zxid, and the records end with another.
+    #[error("the batch says it ends at zxid {:#x}", .0.0)]
     WrongLastZxid(Zxid),
 }
-
-impl fmt::Display for WalkError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            WalkError::Unreadable { segment, error } => write!(f, "{}: {error}", segment.file_name()),
-            WalkError::Broken { segment, offset, fault } => {
-                write!(f, "{} at offset {offset}: {fault}", segment.file_name())
-            }
-        }
-    }
-}
-
-impl fmt::Display for ChainFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ChainFault::Unchained { batch, previous } => {
-                write!(f, "batch {} does not continue batch {}", batch.0, previous.0)
-            }
-            ChainFault::ShortRecord => f.write_str("a record is too short"),
-            ChainFault::ZxidOrder { zxid, previous } => write!(f, "zxid {zxid} follows {previous}"),
-            ChainFault::WrongLastZxid(zxid) => write!(f, "the batch says it ends at zxid {:#x}", zxid.0),
-        }
-    }
-}
-
-impl std::error::Error for WalkError {}
 
 impl From<WalkError> for String {
     fn from(error: WalkError) -> String {

@@ -7,21 +7,14 @@ pub struct Items<'a> {
 }
 
 /// Why an item of a chunk with a valid checksum cannot be decoded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 pub enum ItemError {
+    #[error("an item ends outside its chunk")]
     Truncated,
+    #[error("a name is not UTF-8")]
     NotUtf8,
+    #[error("a path is too long")]
     PathTooLong,
-}
-
-impl std::fmt::Display for ItemError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            ItemError::Truncated => "an item ends outside its chunk",
-            ItemError::NotUtf8 => "a name is not UTF-8",
-            ItemError::PathTooLong => "a path is too long",
-        })
-    }
 }
 
 impl<'a> Items<'a> {

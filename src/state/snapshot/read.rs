@@ -36,26 +36,14 @@ pub struct Loaded {
 }
 
 /// Why a snapshot was refused.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
+    #[error("cannot be read: {0}")]
     Io(std::io::Error),
     /// `offset` is the start of the bad part, in bytes from the start of the file.
-    Bad {
-        offset: u64,
-        what: String,
-    },
+    #[error("at offset {offset}: {what}")]
+    Bad { offset: u64, what: String },
 }
-
-impl std::fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            SnapshotError::Io(error) => write!(f, "cannot be read: {error}"),
-            SnapshotError::Bad { offset, what } => write!(f, "at offset {offset}: {what}"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 impl From<std::io::Error> for SnapshotError {
     fn from(error: std::io::Error) -> SnapshotError {

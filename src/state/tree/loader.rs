@@ -1,7 +1,5 @@
 //! Builds a tree from the znodes of a snapshot, in any order.
 
-use std::fmt;
-
 use ringkeeper_wire::base::{AclList, Zxid, path};
 
 use super::acl_table::InternedAcl;
@@ -22,29 +20,20 @@ pub struct TreeLoader {
 }
 
 /// Why the znodes of a snapshot form no tree. The strings are paths.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum LoadError {
+    #[error("there is no root")]
     NoRoot,
+    #[error("the root is there twice")]
     DuplicateRoot,
+    #[error("{0} is there twice")]
     Duplicate(String),
+    #[error("{0:?} is no path")]
     InvalidPath(String),
+    #[error("{0} has no parent")]
     NoParent(String),
+    #[error("{0} is a TTL node, but zookeeper.extendedTypesEnabled is off")]
     TtlDisabled(String),
-}
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            LoadError::NoRoot => f.write_str("there is no root"),
-            LoadError::DuplicateRoot => f.write_str("the root is there twice"),
-            LoadError::Duplicate(path) => write!(f, "{path} is there twice"),
-            LoadError::InvalidPath(path) => write!(f, "{path:?} is no path"),
-            LoadError::NoParent(path) => write!(f, "{path} has no parent"),
-            LoadError::TtlDisabled(path) => {
-                write!(f, "{path} is a TTL node, but zookeeper.extendedTypesEnabled is off")
-            }
-        }
-    }
 }
 
 impl Tree {

@@ -3,7 +3,6 @@
 //!
 //! Every file that a person writes is read through here. No error repeats what the file says, which may be a secret.
 
-use std::fmt;
 use std::io::{self, BufRead};
 
 const MARK: &[u8] = b"\xef\xbb\xbf";
@@ -45,18 +44,11 @@ pub fn encoding(bytes: &[u8]) -> Option<&'static str> {
 }
 
 /// A line has bytes that are not UTF-8, or zeros.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("line {line} is not text in UTF-8; save the file in that encoding")]
 pub struct NotText {
     pub line: usize,
 }
-
-impl fmt::Display for NotText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not text in UTF-8; save the file in that encoding", self.line)
-    }
-}
-
-impl std::error::Error for NotText {}
 
 /// The lines of a script or a list, without their ends, each as soon as it has come. A line that is not text is an
 /// error, unless it begins with `#`.

@@ -11,7 +11,8 @@ use crate::base::{Acl, Id, SessionId, Stat, WallMs, Zxid};
 pub(super) const OPEN_ACL_BYTES: &[u8; 27] = b"\0\0\0\x01\0\0\0\x1f\0\0\0\x05world\0\0\0\x06anyone";
 
 /// The bytes are not a valid record. The text names the rule that they break.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct Malformed(pub &'static str);
 
 impl Malformed {
@@ -23,14 +24,6 @@ impl Malformed {
     /// The ACL list of a create in a multi is null. ZooKeeper finds this fault before any other in that create.
     pub const NULL_ACL: Malformed = Malformed("null ACL in a multi");
 }
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Reads jute values from the front of a byte slice.
 #[derive(Clone, Debug)]

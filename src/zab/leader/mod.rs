@@ -24,7 +24,6 @@ mod syncs;
 pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fmt;
 
 use bytes::Bytes;
 pub use discovery::EPOCH_JUMP_MAX;
@@ -72,52 +71,33 @@ impl From<MasterEffect> for LeaderEffect {
 }
 
 /// Why leadership ends.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 enum Abdication {
+    #[error("its acceptedEpoch is the last there can be")]
     EpochsExhausted,
     /// A stage before [`LeaderStage::Established`] has lasted longer than `initLimit`.
-    InitTimeout {
-        init_ms: u64,
-    },
+    #[error("no quorum came together within initLimit ({init_ms} ms)")]
+    InitTimeout { init_ms: u64 },
     /// Too few voters are connected, and [`Elected::gather_ms_max`] has passed.
-    GatherTimeout {
-        gather_ms: u64,
-    },
+    #[error("no quorum came within {gather_ms} ms")]
+    GatherTimeout { gather_ms: u64 },
+    #[error("the voters it needs have found a better leader")]
     BetterLeaderFound,
+    #[error("the voters it waits for are silent, and others look for a leader")]
     VotersSilent,
+    #[error("server {0}, which had voted for this one, looks for a leader again")]
     DisloyalVoter(ServerId),
+    #[error("the voters it needs have newer data")]
     VotersAhead,
-    OwnDiskStalled {
-        sync_ms: u64,
-    },
+    #[error("this server's own disk took nothing for syncLimit ({sync_ms} ms)")]
+    OwnDiskStalled { sync_ms: u64 },
+    #[error("fewer than a quorum of voters are heard")]
     QuorumLost,
+    #[error("the other voter is gone, and the oracle does not let this one lead alone")]
     OracleRefused,
     /// The new view designates another leader.
+    #[error("in the new list of servers this one has no vote, or another address")]
     Reconfigured,
-}
-
-impl fmt::Display for Abdication {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::EpochsExhausted => write!(f, "its acceptedEpoch is the last there can be"),
-            Self::InitTimeout { init_ms } => write!(f, "no quorum came together within initLimit ({init_ms} ms)"),
-            Self::GatherTimeout { gather_ms } => write!(f, "no quorum came within {gather_ms} ms"),
-            Self::BetterLeaderFound => write!(f, "the voters it needs have found a better leader"),
-            Self::VotersSilent => write!(f, "the voters it waits for are silent, and others look for a leader"),
-            Self::DisloyalVoter(voter) => {
-                write!(f, "server {voter}, which had voted for this one, looks for a leader again")
-            }
-            Self::VotersAhead => write!(f, "the voters it needs have newer data"),
-            Self::OwnDiskStalled { sync_ms } => {
-                write!(f, "this server's own disk took nothing for syncLimit ({sync_ms} ms)")
-            }
-            Self::QuorumLost => write!(f, "fewer than a quorum of voters are heard"),
-            Self::OracleRefused => {
-                write!(f, "the other voter is gone, and the oracle does not let this one lead alone")
-            }
-            Self::Reconfigured => write!(f, "in the new list of servers this one has no vote, or another address"),
-        }
-    }
 }
 
 /// The last epoch: a zxid has 31 bits for it.

@@ -1,90 +1,81 @@
 //! Why a leader or an observer master drops a learner. The text goes into the log (RK3102).
 
-use std::fmt;
-
 use ringkeeper_wire::codec::Malformed;
 
 /// What a learner has done wrong, or which limit it has met. It costs that learner's link and nothing else.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum LearnerFault {
+    #[error("{0}")]
     Malformed(Malformed),
+    #[error("it spoke before its turn")]
     OutOfTurn,
 
     // Identification.
+    #[error("its first packet is no FOLLOWERINFO or OBSERVERINFO")]
     NoLearnerInfo,
+    #[error("it does not say who it is")]
     NoServerId,
+    #[error("it speaks a protocol older than ZooKeeper 3.4")]
     ProtocolTooOld,
+    #[error("it has a newer list of servers than this leader")]
     ViewNewerThanLeader,
+    #[error("it has a newer list of servers than this server")]
     ViewNewerThanMaster,
+    #[error("only observers are served here")]
     NotAnObserver,
+    #[error("it has the data of another ensemble")]
     ForeignEnsemble,
+    #[error("its tree differs from this server's, and no quorum has sided with this one yet")]
     DisputedTree,
+    #[error("the member that it says it is answers on another link")]
     IdInUse,
+    #[error("it connected anew")]
     Reconnected,
 
     // Discovery and synchronization.
+    #[error(
+        "its acceptedEpoch is far beyond this server's, which no number of elections explains; if it is a member of \
+         this ensemble, stop it, empty its data directory and start it again"
+    )]
     EpochTooFarAhead,
+    #[error("its data is newer than this leader's")]
     LineageAhead,
+    #[error("it acknowledges NEWLEADER, which it has not been sent")]
     EarlyNewLeaderAck,
 
     // Broadcast.
+    #[error("it acknowledges what was never proposed")]
     AckAhead,
+    #[error("an observer acknowledges a proposal")]
     ObserverAck,
+    #[error("a request without data")]
     EmptyRequest,
 
     // Timeouts.
+    #[error("nothing was heard of it for syncLimit")]
     Silent,
+    #[error("it is silent: the oracle decides")]
     SilentWithOracle,
+    #[error("it acknowledged nothing for syncLimit")]
     AckTimeout,
 
     // Limits.
+    #[error("too many connect and do not say who they are")]
     TooManyUnidentified,
+    #[error("too many learners that are not in the list of servers")]
     TooManyUnlisted,
+    #[error("too many learners are being synchronized")]
     TooManySynchronizing,
+    #[error("more was written than may wait for its link in this server's memory")]
     BacklogFull,
+    #[error("this server lacks the memory for one more slow snapshot transfer")]
     TooManyOldTrees,
+    #[error("more waits behind its clients' syncs than may")]
     SyncQueueFull,
 }
 
 impl From<Malformed> for LearnerFault {
     fn from(malformed: Malformed) -> LearnerFault {
         LearnerFault::Malformed(malformed)
-    }
-}
-
-impl fmt::Display for LearnerFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Malformed(malformed) => malformed.0,
-            Self::OutOfTurn => "it spoke before its turn",
-            Self::NoLearnerInfo => "its first packet is no FOLLOWERINFO or OBSERVERINFO",
-            Self::NoServerId => "it does not say who it is",
-            Self::ProtocolTooOld => "it speaks a protocol older than ZooKeeper 3.4",
-            Self::ViewNewerThanLeader => "it has a newer list of servers than this leader",
-            Self::ViewNewerThanMaster => "it has a newer list of servers than this server",
-            Self::NotAnObserver => "only observers are served here",
-            Self::ForeignEnsemble => "it has the data of another ensemble",
-            Self::DisputedTree => "its tree differs from this server's, and no quorum has sided with this one yet",
-            Self::IdInUse => "the member that it says it is answers on another link",
-            Self::Reconnected => "it connected anew",
-            Self::EpochTooFarAhead => {
-                "its acceptedEpoch is far beyond this server's, which no number of elections explains; if it is a \
-                 member of this ensemble, stop it, empty its data directory and start it again"
-            }
-            Self::LineageAhead => "its data is newer than this leader's",
-            Self::EarlyNewLeaderAck => "it acknowledges NEWLEADER, which it has not been sent",
-            Self::AckAhead => "it acknowledges what was never proposed",
-            Self::ObserverAck => "an observer acknowledges a proposal",
-            Self::EmptyRequest => "a request without data",
-            Self::Silent => "nothing was heard of it for syncLimit",
-            Self::SilentWithOracle => "it is silent: the oracle decides",
-            Self::AckTimeout => "it acknowledged nothing for syncLimit",
-            Self::TooManyUnidentified => "too many connect and do not say who they are",
-            Self::TooManyUnlisted => "too many learners that are not in the list of servers",
-            Self::TooManySynchronizing => "too many learners are being synchronized",
-            Self::BacklogFull => "more was written than may wait for its link in this server's memory",
-            Self::TooManyOldTrees => "this server lacks the memory for one more slow snapshot transfer",
-            Self::SyncQueueFull => "more waits behind its clients' syncs than may",
-        })
     }
 }

@@ -24,7 +24,6 @@ mod silence;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -83,25 +82,18 @@ pub enum MeshEffect {
 }
 
 /// What a peer has done wrong on the election port.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum MeshFault {
+    #[error("{0} does not say who it is on the election port: {1}")]
     BadPreamble(IpAddr, Malformed),
     /// The preamble names this server's own id.
+    #[error("{0} connects as server {1}, which is this one: check every myid")]
     OwnId(IpAddr, ServerId),
     /// The only fault that leaves the link open.
+    #[error("a notification of server {0} is dropped: {1}")]
     BadNotification(ServerId, Malformed),
+    #[error("the election connection of server {0} is closed: {1}")]
     BadFrame(ServerId, Malformed),
-}
-
-impl fmt::Display for MeshFault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BadPreamble(from, why) => write!(f, "{from} does not say who it is on the election port: {why}"),
-            Self::OwnId(from, id) => write!(f, "{from} connects as server {id}, which is this one: check every myid"),
-            Self::BadNotification(id, why) => write!(f, "a notification of server {id} is dropped: {why}"),
-            Self::BadFrame(id, why) => write!(f, "the election connection of server {id} is closed: {why}"),
-        }
-    }
 }
 
 /// The id that an observer without one sends (ZK: QuorumPeer.OBSERVER_ID).

@@ -19,7 +19,6 @@ mod settings;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use inbound::Inbound;
 use outbound::Outbound;
@@ -66,51 +65,36 @@ enum AuthState {
 }
 
 /// Why the authentication of a link has failed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum AuthError {
+    #[error("{0}")]
     Malformed(Malformed),
     /// DIGEST-MD5 has rejected a token.
+    #[error("{0}")]
     Digest(&'static str),
     /// With the message of the Kerberos library.
+    #[error("{0}")]
     Kerberos(String),
     // Of a peer that calls.
+    #[error("the caller does not wait for the answer to its token")]
     TokenTooEarly,
+    #[error("the caller does not prove who it is (quorum.auth.serverRequireSasl)")]
     NoProof,
-    Impersonation {
-        principal: String,
-    },
-    UnlistedHost {
-        principal: String,
-    },
+    #[error("{principal} wants to act under another name")]
+    Impersonation { principal: String },
+    #[error("the principal {principal} names no host in the list of servers")]
+    UnlistedHost { principal: String },
     // Of a peer that is called.
+    #[error("the member does not prove who it is itself")]
     NoMutualProof,
+    #[error("the member refuses this one: compare its section QuorumServer with QuorumLearner here")]
     Refused,
+    #[error("the member sends a token where none is due")]
     UnexpectedToken,
+    #[error("the member hangs up during the proof")]
     HungUp,
+    #[error("the member, or the KDC, does not answer")]
     TimedOut,
-}
-
-impl fmt::Display for AuthError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            AuthError::Malformed(malformed) => malformed.fmt(f),
-            AuthError::Digest(message) => f.write_str(message),
-            AuthError::Kerberos(message) => f.write_str(message),
-            AuthError::TokenTooEarly => f.write_str("the caller does not wait for the answer to its token"),
-            AuthError::NoProof => f.write_str("the caller does not prove who it is (quorum.auth.serverRequireSasl)"),
-            AuthError::Impersonation { principal } => write!(f, "{principal} wants to act under another name"),
-            AuthError::UnlistedHost { principal } => {
-                write!(f, "the principal {principal} names no host in the list of servers")
-            }
-            AuthError::NoMutualProof => f.write_str("the member does not prove who it is itself"),
-            AuthError::Refused => {
-                f.write_str("the member refuses this one: compare its section QuorumServer with QuorumLearner here")
-            }
-            AuthError::UnexpectedToken => f.write_str("the member sends a token where none is due"),
-            AuthError::HungUp => f.write_str("the member hangs up during the proof"),
-            AuthError::TimedOut => f.write_str("the member, or the KDC, does not answer"),
-        }
-    }
 }
 
 type AuthResult = Result<AuthState, AuthError>;

@@ -36,29 +36,18 @@ pub const REPAIR: &str = "empty this server's data directory, other members will
                           acceptedEpoch of each, and start them again";
 
 /// Why the epoch files cannot be trusted.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EpochError {
     /// currentEpoch is above acceptedEpoch: a file was lost, or restored without the other.
+    #[error(
+        "acceptedEpoch is {accepted} but currentEpoch {current}: one of the files is not this server's last; \
+         {REPAIR}"
+    )]
     AcceptedBelowCurrent { accepted: i64, current: i64 },
     /// An epoch is 0 to 2^31 - 1.
+    #[error("{} is {epoch}, which no epoch can be; {REPAIR}", file_name(*.file))]
     OutOfRange { file: EpochFile, epoch: i64 },
 }
-
-impl std::fmt::Display for EpochError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            EpochError::AcceptedBelowCurrent { accepted, current } => write!(
-                f,
-                "acceptedEpoch is {accepted} but currentEpoch {current}: one of the files is not this server's last; {REPAIR}"
-            ),
-            EpochError::OutOfRange { file, epoch } => {
-                write!(f, "{} is {epoch}, which no epoch can be; {REPAIR}", file_name(*file))
-            }
-        }
-    }
-}
-
-impl std::error::Error for EpochError {}
 
 /// Checks the epoch files against the epoch that the snapshots vouch for (0: none) and the last zxid on disk
 /// ([`Zxid::ZERO`] on an empty one).

@@ -63,20 +63,26 @@ impl BootMedia for NoMedia {
 }
 
 /// Why a server cannot start from its data.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BootError {
+    #[error("the data directory cannot be read: {0}")]
     Io(String),
+    #[error("the journal is damaged: {0}")]
     Damage(Damage),
     /// No snapshot could be read, though there are some.
+    #[error("no snapshot can be read ({}); restore one from a backup, nothing was changed", .0.join("; "))]
     NoUsableSnapshot(Vec<String>),
     /// TTL nodes exist while the feature is off: they would be taken for ephemerals and deleted (UB-17).
+    #[error(
+        "there are TTL nodes but extendedTypesEnabled=false: they would be deleted as ephemerals of a dead session; \
+         set extendedTypesEnabled=true"
+    )]
     TtlNodesWithoutFeature,
+    #[error("{0}")]
     Epochs(EpochError),
     /// No transaction and no snapshot on this disk has exactly the zxid asked for; `last` is the one before it.
-    NotInHistory {
-        wanted: Zxid,
-        last: Zxid,
-    },
+    #[error("this server's journal has no zxid {wanted}; the last before it is {last}")]
+    NotInHistory { wanted: Zxid, last: Zxid },
 }
 
 impl BootError {
@@ -85,27 +91,3 @@ impl BootError {
         what.downcast().map_or_else(|what| BootError::Io(what.to_string()), BootError::Damage)
     }
 }
-
-impl std::fmt::Display for BootError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            BootError::Io(what) => write!(f, "the data directory cannot be read: {what}"),
-            BootError::Damage(damage) => write!(f, "the journal is damaged: {damage}"),
-            BootError::NoUsableSnapshot(why) => write!(
-                f,
-                "no snapshot can be read ({}); restore one from a backup, nothing was changed",
-                why.join("; ")
-            ),
-            BootError::TtlNodesWithoutFeature => f.write_str(
-                "there are TTL nodes but extendedTypesEnabled=false: they would be deleted as ephemerals of a dead \
-                 session; set extendedTypesEnabled=true",
-            ),
-            BootError::Epochs(error) => error.fmt(f),
-            BootError::NotInHistory { wanted, last } => {
-                write!(f, "this server's journal has no zxid {wanted}; the last before it is {last}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for BootError {}

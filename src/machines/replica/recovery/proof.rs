@@ -3,8 +3,6 @@
 //! A truncated journal or an outdated epoch file looks valid by itself. So a running server keeps a [`ProgressNote`] in
 //! each of its directories. A note may lag but is never ahead, so files that are behind a note are damaged.
 
-use std::fmt;
-
 use ringkeeper_state::journal::{Damage, JournalPosition, NOTE, SegmentId};
 use ringkeeper_wire::base::{Epoch, Zxid, limits};
 
@@ -87,35 +85,22 @@ fn missing_end(note: &ProgressNote, position: &JournalPosition) -> Damage {
 }
 
 /// Why a member's epoch files do not belong to its data.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum EpochDamage {
+    #[error("{} holds no epoch; if no leader mends that, {REPAIR}", file_name(*.0))]
     NoEpoch(EpochFile),
+    #[error("{0}")]
     Inconsistent(EpochError),
     /// The file is behind a note, or behind the journal.
-    Outdated {
-        file: EpochFile,
-        found: Epoch,
-        reached: Epoch,
-    },
+    #[error(
+        "{} is missing or old: it comes to {found}, and had reached {reached}. dataDir may be of another time than \
+         dataLogDir",
+        file_name(*.file)
+    )]
+    Outdated { file: EpochFile, found: Epoch, reached: Epoch },
     /// No member adopts an epoch before its journal has a batch.
+    #[error("there is an epoch, but no snapshot and no journal")]
     NoData,
-}
-
-impl fmt::Display for EpochDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            EpochDamage::NoEpoch(file) => {
-                write!(f, "{} holds no epoch; if no leader mends that, {REPAIR}", file_name(*file))
-            }
-            EpochDamage::Inconsistent(error) => error.fmt(f),
-            EpochDamage::Outdated { file, found, reached } => write!(
-                f,
-                "{} is missing or old: it comes to {found}, and had reached {reached}. dataDir may be of another time than dataLogDir",
-                file_name(*file)
-            ),
-            EpochDamage::NoData => f.write_str("there is an epoch, but no snapshot and no journal"),
-        }
-    }
 }
 
 /// The epochs of a member whose data ends at `last`. `snapshot_epoch`: the epoch that its snapshots name.

@@ -6,7 +6,7 @@
 //! is superfluous, never damage.
 
 use std::collections::BTreeMap;
-use std::{fmt, io};
+use std::io;
 
 use ringkeeper_state::journal::{self, JournalPosition, Recovery, SegmentId, Walk};
 use ringkeeper_state::mail::Changes;
@@ -80,23 +80,14 @@ impl State {
 }
 
 /// Why a journal record cannot be replayed.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum ReplayError {
+    #[error("{0}")]
     Malformed(Malformed),
+    #[error("it does not apply to the state before it ({0:?})")]
     DoesNotApply(ErrorCode),
+    #[error("the tree's digest is {found}, the transaction promised {promised}")]
     DigestMismatch { found: i64, promised: i64 },
-}
-
-impl fmt::Display for ReplayError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ReplayError::Malformed(malformed) => malformed.fmt(f),
-            ReplayError::DoesNotApply(code) => write!(f, "it does not apply to the state before it ({code:?})"),
-            ReplayError::DigestMismatch { found, promised } => {
-                write!(f, "the tree's digest is {found}, the transaction promised {promised}")
-            }
-        }
-    }
 }
 
 /// The rules for a tree under these settings.

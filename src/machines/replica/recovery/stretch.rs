@@ -18,8 +18,6 @@
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::fmt;
-
 use bytes::Bytes;
 use ringkeeper_state::journal::{SegmentId, Walk};
 use ringkeeper_wire::base::{LinkId, Zxid};
@@ -104,32 +102,20 @@ enum Stage {
 }
 
 /// Why a stretch cannot be sent.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 enum StretchError {
     /// With the message of [`Walk::next`].
+    #[error("{0}")]
     Unreadable(String),
+    #[error("the journal on disk does not lead to {0}")]
     EndsBefore(Zxid),
+    #[error("{0} is not in the journal on disk")]
     NotInJournal(Zxid),
-    TooLong {
-        after: Zxid,
-        bytes_max: u64,
-    },
+    #[error("the records behind {after} take more than {bytes_max} bytes")]
+    TooLong { after: Zxid, bytes_max: u64 },
     /// Records that were there in the first pass are gone.
+    #[error("the journal on disk has become shorter")]
     Shortened,
-}
-
-impl fmt::Display for StretchError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            StretchError::Unreadable(message) => f.write_str(message),
-            StretchError::EndsBefore(through) => write!(f, "the journal on disk does not lead to {through}"),
-            StretchError::NotInJournal(zxid) => write!(f, "{zxid} is not in the journal on disk"),
-            StretchError::TooLong { after, bytes_max } => {
-                write!(f, "the records behind {after} take more than {bytes_max} bytes")
-            }
-            StretchError::Shortened => f.write_str("the journal on disk has become shorter"),
-        }
-    }
 }
 
 impl Stretch {

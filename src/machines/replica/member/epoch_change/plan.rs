@@ -4,8 +4,6 @@
 //! tells it where each session's client is (`homes.rs`). The safety of the lineage depends on neither: the successor
 //! gathers promises and compares lineages like every leader. `codec::succession` has the packets.
 
-use std::fmt;
-
 use ringkeeper_wire::base::{Epoch, Instant, ServerId};
 use ringkeeper_zab::{Leader, Learner, Learners};
 
@@ -196,20 +194,13 @@ impl EpochChange {
 }
 
 /// Why leadership cannot move now.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum TransferError {
+    #[error("a hand-over is under way")]
     UnderWay,
+    #[error("this server does not lead")]
     NotLeader,
     /// As [`Leader::successor`] says.
+    #[error("{0}")]
     NoSuccessor(String),
-}
-
-impl fmt::Display for TransferError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            TransferError::UnderWay => "a hand-over is under way",
-            TransferError::NotLeader => "this server does not lead",
-            TransferError::NoSuccessor(why) => why,
-        })
-    }
 }

@@ -16,7 +16,6 @@
 //!
 //! In the code, a list is a [`View`]. `with_hosts_of` and `named_view` only put real hosts in place of 0.0.0.0.
 
-use std::fmt;
 use std::sync::Arc;
 
 use ringkeeper_state::mail::{Changes, Entry, Submit};
@@ -336,23 +335,15 @@ fn view_in_tree(core: &Core) -> Option<View> {
 }
 
 /// Why a `reconfig` is answered with BadArguments.
+#[derive(Debug, thiserror::Error)]
 enum BadReconfig {
     /// As [`View::changed_by`] says.
+    #[error("{0}")]
     Request(String),
+    #[error("too few participants are left; one is enough with standaloneEnabled=false")]
     TooFewVoters,
+    #[error("several addresses for one server need multiAddress.enabled=true")]
     SeveralAddresses,
+    #[error("the list of servers is newer than the data; write it as server.N lines into every zoo.cfg")]
     ListAheadOfData,
-}
-
-impl fmt::Display for BadReconfig {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            BadReconfig::Request(why) => why,
-            BadReconfig::TooFewVoters => "too few participants are left; one is enough with standaloneEnabled=false",
-            BadReconfig::SeveralAddresses => "several addresses for one server need multiAddress.enabled=true",
-            BadReconfig::ListAheadOfData => {
-                "the list of servers is newer than the data; write it as server.N lines into every zoo.cfg"
-            }
-        })
-    }
 }
