@@ -19,7 +19,7 @@ from skips import Skipped  # noqa: E402
 
 def pytest_addoption(parser):
     parser.addoption("--apache", default="a39", help="for test_callers.py: a38, a39 or rk")
-    parser.addoption("--kills", type=int, default=6, help="for test_unnoticed.py: how many leaders are killed")
+    parser.addoption("--kills", type=int, default=6, help="for test_failover.py: how many leaders are killed")
 
 
 def pytest_configure():

@@ -5,7 +5,7 @@
 //! The server has CPU 0, and the clients CPU 1. It needs openssl and taskset.
 
 mod fleet;
-#[path = "../../tests/support/wire.rs"]
+#[path = "../../tests/blackbox/support/wire.rs"]
 mod wire;
 
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -47,7 +47,7 @@ def is_source(file: Path) -> bool:
     """Tests are what lies in tests/, apart from the runner and the programs that record a release."""
     if file.parts[0] != "tests":
         return True
-    return file.parts[1] in ("runner", "library", "interface") and not file.name.startswith("test_")
+    return file.parts[1] in ("runner", "guards") and not file.name.startswith("test_")
 
 
 def passes(*words: str | Path) -> bool:

@@ -48,7 +48,8 @@ def pytest(name: str, size: str, words: str, needs: str) -> Step:
 
 
 PYTEST = [f"{os.environ.get('RINGKEEPER_CACHE', os.path.expanduser('~/.cache/ringkeeper'))}/venv/bin/python", "-m", "pytest"]
-LOOM = ["--manifest-path", "tests/loom/Cargo.toml", "--locked", "--target-dir", "target/loom"]
+LOOM_MANIFEST = ["--manifest-path", "tests/components/loom/Cargo.toml"]
+LOOM = [*LOOM_MANIFEST, "--locked", "--target-dir", "target/loom"]
 RUNNER_TESTS = "tests/runner/test_runner.py"
 
 # Steps begin in this order, so the long ones come first.
@@ -64,10 +65,10 @@ STEPS = [
     pytest("servers-system", SYSTEM, "tests/servers -m system", "system debian jars39 chdb installing"),
     pytest("damage", SYSTEM, "tests/ensemble/test_damage.py", "debian"),
     pytest("links", SYSTEM, "tests/ensemble/test_links.py -n 2", "system debian"),
-    pytest("sick", SYSTEM, "tests/ensemble/test_sick.py -n 3", "system debian jars39"),
-    pytest("space", SYSTEM, "tests/ensemble/test_space.py -n 3", "system debian"),
-    pytest("callers", SYSTEM, "tests/ensemble/test_callers.py", "system debian jars39"),
-    ensemble("rolling", SYSTEM, "rolling --znodes 5000", "system"),
+    pytest("hung-members", SYSTEM, "tests/ensemble/test_hung_members.py -n 3", "system debian jars39"),
+    pytest("full-disks", SYSTEM, "tests/ensemble/test_space.py -n 3", "system debian"),
+    pytest("peer-admission", SYSTEM, "tests/ensemble/test_callers.py", "system debian jars39"),
+    ensemble("rolling-migration", SYSTEM, "rolling --znodes 5000", "system"),
     ensemble("epochs", SYSTEM, "epochs", "system"),
     suite("sasl", SYSTEM, "python3 tests/interop/sasl.py", "debian jars39 sasl kerberos pykerberos csecure"),
     suite("kazoo-kerberos", SYSTEM, "python3 tests/interop/kazoo_suite.py --kerberos", "sasl kazoo kerberos pykerberos"),
@@ -96,16 +97,15 @@ STEPS = [
     ensemble("loopback", DEFAULT, "loopback", ""),
     suite("kazoo", DEFAULT, "python3 tests/interop/kazoo_suite.py", "sasl kazoo"),
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
-    pytest("packing", DEFAULT, "tests/crash/test_packing.py", "tools"),
+    pytest("journal-packing", DEFAULT, "tests/crash/test_packing.py", "tools"),
     suite("formats", DEFAULT, "python3 tests/install/formats.py", "tools venv"),
-    pytest("folders", DEFAULT, "tests/install/test_folders.py", "tools debian"),
+    pytest("data-directories", DEFAULT, "tests/install/test_folders.py", "tools debian"),
     *(pytest(name, DEFAULT, f"tests/ensemble/test_{name}.py", "debian jars39")
-      for name in ["past", "who", "extensions", "unnoticed", "linearizable"]),
+      for name in ["history", "attribution", "extensions", "failover", "linearizable"]),
     suite("convert", DEFAULT, "bash tests/convert/run.sh", "debian"),
-    replace(pytest("beliefs", DEFAULT, "tests/ensemble/test_beliefs.py", ""), needs_server=False),
-    replace(pytest("waker", DEFAULT, "tests/ensemble/test_waker.py", "debian"), needs_server=False),
-    Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", "--manifest-path", "tests/loom/Cargo.toml"]],
-         must_count=False),
+    replace(pytest("session-checker", DEFAULT, "tests/ensemble/test_session_checker.py", ""), needs_server=False),
+    replace(pytest("apache-wakeup", DEFAULT, "tests/ensemble/test_apache_wakeup.py", "debian"), needs_server=False),
+    Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", *LOOM_MANIFEST]], must_count=False),
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell", "lint_workflows"]),
     Step("runner", BOTH, [[*PYTEST, f"{RUNNER_TESTS}::Outcomes", f"{RUNNER_TESTS}::Runs"]], needs=["venv"]),
 ]
@@ -141,9 +141,25 @@ GROUPS = {
     "interop": ["kazoo", "kazoo-kerberos", "clients", "tls", "audit", "sasl"],
 }
 
+FORMER_NAMES = {
+    "beliefs": "session-checker",
+    "callers": "peer-admission",
+    "folders": "data-directories",
+    "packing": "journal-packing",
+    "past": "history",
+    "rolling": "rolling-migration",
+    "sick": "hung-members",
+    "space": "full-disks",
+    "unnoticed": "failover",
+    "waker": "apache-wakeup",
+    "who": "attribution",
+}
+FORMER_NAMES |= {f"{former}-lto": f"{name}-lto" for former, name in FORMER_NAMES.items()}
+
 
 def choose(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:
-    """By sizes, groups and their own names."""
+    """By sizes, groups and their present or former names."""
+    names = [FORMER_NAMES.get(name, name) for name in names]
     known = {*SIZES, *GROUPS, *(step.name for step in steps)}
     if unknown := [name for name in names if name not in known]:
         raise LookupError(f"there is no step {', '.join(unknown)}; `tests/run --list` shows them")

@@ -1,4 +1,4 @@
-"""The limit on the tree's memory, at a real size. tests/memory.rs has the other cases."""
+"""The limit on the tree's memory, at a real size. tests/blackbox/memory.rs has the other cases."""
 
 import pytest
 from clients import connected

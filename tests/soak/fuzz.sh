@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The targets of tests/fuzz, guided by coverage (libFuzzer; needs g++). The corpus grows in target/fuzz from run to run.
+# The targets of tests/components/fuzz, guided by coverage (libFuzzer; needs g++). The corpus grows in target/fuzz from run to run.
 #   tests/soak/fuzz.sh [SECONDS PER TARGET] [TARGET ...]
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -26,7 +26,7 @@ for target in "${targets[@]}"; do
         echo "$target: $(grep DONE "$corpus.log")"
     else
         tail -n 40 "$corpus.log"
-        echo "$target FAILED. To keep the input that is named above: od -An -tx1 -v INPUT > tests/fuzz/kept/$target-WHAT.hex"
+        echo "$target FAILED. To keep the input that is named above: od -An -tx1 -v INPUT > tests/components/fuzz/kept/$target-WHAT.hex"
         exit 1
     fi
 done

@@ -11,7 +11,7 @@ use crate::server::Manner;
 use crate::{generator, single, table};
 
 pub const CPU: &str = "/server_cpu_s_per_million";
-const RECORD: &str = "tests/instructions/expected.txt";
+const RECORD: &str = "tests/components/instructions/expected.txt";
 
 /// Title and arguments of the loads, and whether the floor takes them.
 const LOADS: [(&str, &str, bool); 5] = [

@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn every_topic_of_a_release_leads_somewhere() {
-        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/interface")).unwrap();
+        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/guards/interface")).unwrap();
         let lists = releases.filter_map(|it| std::fs::read_to_string(it.unwrap().path().join("topics.tsv")).ok());
         let (topics, manual) = (String::from_iter(lists), Manual::load());
         let mut lost = std::collections::BTreeSet::from_iter(topics.lines());

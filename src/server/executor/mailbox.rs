@@ -152,7 +152,7 @@ pub fn set_attentive<T>(inbox: &mut Inbox<T>, is_attentive: bool) {
 /// outboxes are blocked. Receivers that got only quiet messages are woken last. Returns the number of messages.
 ///
 /// All mailboxes are locked meanwhile. So when one receiver has its message, the mailboxes of the others show theirs
-/// ([`Inbox::has_mail`]). `tests/loom` checks this in every order of threads.
+/// ([`Inbox::has_mail`]). `tests/components/loom` checks this in every order of threads.
 pub fn send_together<'a, T: 'a>(outboxes: impl Iterator<Item = &'a mut Outbox<T>>) -> usize {
     let mut round: Vec<_> = outboxes
         .filter(|outbox| !outbox.batch.is_empty())

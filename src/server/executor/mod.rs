@@ -13,7 +13,7 @@
 //! | `wake.rs`, `stop.rs` | waking a sleeping executor; the phases of start and stop |
 //! | `sync.rs` | locks, atomics and the eventfd |
 //!
-//! `tests/loom` builds `mailbox.rs`, `helper.rs`, `wake.rs` and `stop.rs` over a `sync` of its own. So these four may
+//! `tests/components/loom` builds `mailbox.rs`, `helper.rs`, `wake.rs` and `stop.rs` over a `sync` of its own. So these four may
 //! import only each other, `sync.rs` and the standard library.
 //!
 //! Does not know: what the mail says, or what the bytes on a socket or in a file mean.

@@ -1,4 +1,4 @@
-//! The locks, atomics and eventfd that threads share. `tests/loom` builds the files that use them a second time, with
+//! The locks, atomics and eventfd that threads share. `tests/components/loom` builds the files that use them a second time, with
 //! types of the same names from loom, which then tries every order in which the threads may run.
 
 use std::io;

@@ -10,7 +10,7 @@
 //! that stores news needs none.
 //!
 //! `asleep` is always changed by a swap, though sometimes a store would be enough. The memory model has an order
-//! between a store and a swap of two threads, but `tests/loom` has none, and would report wakes as lost that are not.
+//! between a store and a swap of two threads, but `tests/components/loom` has none, and would report wakes as lost that are not.
 
 use std::io;
 

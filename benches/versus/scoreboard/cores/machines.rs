@@ -11,7 +11,7 @@ use ringkeeper::runtime::{Inbox, Outbox, Wake, mailbox};
 use ringkeeper::shard::{self, Shard};
 use ringkeeper_state::tree::PREFETCHED;
 
-/// Znodes, their paths and the writes in a shard's turn are as in `tests/instructions`.
+/// Znodes, their paths and the writes in a shard's turn are as in `tests/components/instructions`.
 const ZNODES: usize = 8192;
 const TURN: usize = 256;
 const DATA: [u8; 100] = [7; 100];

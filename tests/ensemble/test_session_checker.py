@@ -1,6 +1,6 @@
 """The judge of what clients believe must be able to condemn, and must not condemn a test that was merely held up. No server needed.
 
-    tests/run beliefs
+    tests/run session-checker
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Lists the names that a release offers, from its binary and its sources. The tests in this folder hold later builds to the lists.
 
-    RINGKEEPER_BIN=BINARY tests/interface/record.py CHECKOUT tests/interface/v0_4_0
+    RINGKEEPER_BIN=BINARY tests/guards/interface/record.py CHECKOUT tests/guards/interface/v0_4_0
 
 The tests read every folder here, so a new one gets only the lines that no other has.
 A folder that exists is never written again: it is the promise.
@@ -18,7 +18,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "lib"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "lib"))
 
 import servers  # noqa: E402
 

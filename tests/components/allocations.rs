@@ -3,7 +3,7 @@
 
 #![allow(unsafe_code)]
 
-#[path = "support/wire.rs"]
+#[path = "../blackbox/support/wire.rs"]
 mod wire;
 
 use std::alloc::{GlobalAlloc, Layout, System};

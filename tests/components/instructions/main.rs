@@ -22,7 +22,7 @@ mod parts;
 mod reads;
 mod rig;
 mod watches;
-#[path = "../support/wire.rs"]
+#[path = "../../blackbox/support/wire.rs"]
 mod wire;
 mod writes;
 

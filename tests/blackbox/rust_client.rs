@@ -1,6 +1,6 @@
 //! `ringkeeper::client` against a real server: listeners, chroots, the choice of a server, and the example of a lock.
 
-#[path = "../deploy/examples/lock.rs"]
+#[path = "../../deploy/examples/lock.rs"]
 mod lock;
 
 use std::collections::BTreeSet;

@@ -70,6 +70,21 @@ fn the_pure_crates_depend_on_no_runtime() {
     }
 }
 
+/// Cargo finds no test in these folders by itself.
+#[test]
+fn every_test_program_is_in_the_manifest() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let manifest = fs::read_to_string(root.join("Cargo.toml")).unwrap();
+    for kind in ["blackbox", "components", "guards", "simulated"] {
+        let folder = root.join("tests").join(kind);
+        for path in sources(&folder) {
+            let is_program = path.parent() == Some(&folder) || path.ends_with("main.rs");
+            let entry = format!("path = {:?}", path.strip_prefix(root).unwrap());
+            assert!(!is_program || manifest.contains(&entry), "`test` in Cargo.toml lacks {entry}");
+        }
+    }
+}
+
 #[test]
 fn unsafe_stays_in_the_server_and_in_sys() {
     for path in sources(&src()) {

@@ -17,13 +17,13 @@ pub const STORES: Target = Target { name: "stores", make: make_store, run: read_
 pub const RECORDS: Target = Target { name: "records", make: make_records, run: take_records };
 
 const FILES: [(Kind, &[u8]); 7] = [
-    (Kind::Jks, include_bytes!("../certificates/server.jks")),
-    (Kind::Jks, include_bytes!("../certificates/trust.jks")),
-    (Kind::Jks, include_bytes!("../certificates/alone.jks")),
-    (Kind::Pkcs12, include_bytes!("../certificates/server.p12")),
-    (Kind::Pkcs12, include_bytes!("../certificates/trust.p12")),
-    (Kind::Pem, include_bytes!("../certificates/sealed-old.pem")),
-    (Kind::Pem, include_bytes!("../certificates/client.pem")),
+    (Kind::Jks, include_bytes!("../../certificates/server.jks")),
+    (Kind::Jks, include_bytes!("../../certificates/trust.jks")),
+    (Kind::Jks, include_bytes!("../../certificates/alone.jks")),
+    (Kind::Pkcs12, include_bytes!("../../certificates/server.p12")),
+    (Kind::Pkcs12, include_bytes!("../../certificates/trust.p12")),
+    (Kind::Pem, include_bytes!("../../certificates/sealed-old.pem")),
+    (Kind::Pem, include_bytes!("../../certificates/client.pem")),
 ];
 
 /// The first byte says which kind it is meant to be.

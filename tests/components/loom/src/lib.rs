@@ -3,12 +3,12 @@
 //! Whatever else threads share is somebody else's (`Arc`, `mpsc`, `bytes`), a plain lock (`Board`), or a number that
 //! nothing is concluded from (`JournalActivity`, the acceptor's loads).
 
-#[path = "../../../src/server/executor/helper.rs"]
+#[path = "../../../../src/server/executor/helper.rs"]
 pub mod helper;
-#[path = "../../../src/server/executor/mailbox.rs"]
+#[path = "../../../../src/server/executor/mailbox.rs"]
 pub mod mailbox;
-#[path = "../../../src/server/executor/stop.rs"]
+#[path = "../../../../src/server/executor/stop.rs"]
 pub mod stop;
 pub mod sync;
-#[path = "../../../src/server/executor/wake.rs"]
+#[path = "../../../../src/server/executor/wake.rs"]
 pub mod wake;

@@ -10,7 +10,7 @@
 //! | `RINGKEEPER_FUZZ_SECONDS` | how long each target runs, in place of its fixed number of inputs |
 //! | `RINGKEEPER_FUZZ_CASE` | only the input of that number, of that seed |
 //!
-//! A failure prints the seed, the number and the input. As `tests/fuzz/kept/<target>-<what>.hex` it is tried first
+//! A failure prints the seed, the number and the input. As `tests/components/fuzz/kept/<target>-<what>.hex` it is tried first
 //! by every later run. `tests/soak/fuzz.sh` runs the same targets guided by coverage.
 
 mod apache;
@@ -206,9 +206,9 @@ fn variable(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name}={text} is not a number")))
 }
 
-/// Inputs that failed once: `tests/fuzz/kept/<target>-<what>.hex`.
+/// Inputs that failed once: `tests/components/fuzz/kept/<target>-<what>.hex`.
 fn kept(target: &str) -> Vec<Vec<u8>> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fuzz/kept");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/components/fuzz/kept");
     let Ok(entries) = std::fs::read_dir(folder) else { return Vec::new() };
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("a directory entry").path()).collect();
     paths.sort();

@@ -60,8 +60,9 @@ impl Recorded {
 
 /// Errors: the file cannot be written.
 pub fn record(counts: &[Count]) -> Result<(), String> {
-    let mut text =
-        String::from("# Instructions per operation; tests/instructions/main.rs says how they are compared.\n");
+    let mut text = String::from(
+        "# Instructions per operation; tests/components/instructions/main.rs says how they are compared.\n",
+    );
     let _ = writeln!(text, "# Counted with {}", tools());
     for Count { name, instructions: count, .. } in counts {
         let _ = writeln!(text, "{name:<58}{count:>13.1}");
@@ -70,7 +71,7 @@ pub fn record(counts: &[Count]) -> Result<(), String> {
 }
 
 fn path() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/instructions/expected.txt")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/components/instructions/expected.txt")
 }
 
 /// Whatever makes the instructions: the compiler, and the C library with its allocator and its copies. A distribution's

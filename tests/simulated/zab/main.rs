@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 /// The stories, by name.
 fn stories() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/zab");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/simulated/zab");
     let files = fs::read_dir(folder).expect("the stories' folder").map(|entry| entry.expect("a file").path());
     let mut stories: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|it| it == "txt")).collect();
     stories.sort();

@@ -8,7 +8,7 @@ mod exit_codes;
 mod help;
 mod served;
 mod settings;
-#[path = "../support/mod.rs"]
+#[path = "../../blackbox/support/mod.rs"]
 mod support;
 
 use std::fs;
@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// The rows of a list, of every release. Cells that a row lacks are empty.
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
     let mut rows = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/interface")).unwrap() {
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guards/interface")).unwrap() {
         // A release has only the rows that it adds, and no file if it adds none.
         let additions = entry.unwrap().path().join(format!("{list}.tsv"));
         if additions.exists() {

@@ -1,8 +1,9 @@
 //! The floor of `benches/versus`, on both engines: it answers in order, whatever waits for the disk, and a client that
 //! does not read for a while misses nothing.
 
-#[path = "../benches/floor/mod.rs"]
+#[path = "../../benches/floor/mod.rs"]
 mod floor;
+#[path = "../blackbox/support/mod.rs"]
 mod support;
 
 use std::io::{Read, Write};

@@ -1,6 +1,6 @@
 """Apache 3.8.0, as the tests start it, applies a commit whose wake-up it missed (ZOOKEEPER-4537).
 
-    tests/run waker
+    tests/run apache-wakeup
 """
 
 import subprocess

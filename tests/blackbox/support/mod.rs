@@ -256,7 +256,7 @@ pub fn scratch(name: &str) -> PathBuf {
 /// The program, without the profile and login of an operator who runs the tests.
 pub fn binary() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringkeeper"));
-    for variable in include_str!("../lib/operator_variables.txt").lines() {
+    for variable in include_str!("../../lib/operator_variables.txt").lines() {
         command.env_remove(variable);
     }
     command
