@@ -207,7 +207,7 @@ pub fn check_written(model: &Model, step: &CommittedTxn, op: &Op, reply: &mut Re
             let actual = slots(r).map_err(|error| error.to_string())?;
             check_slots(ops, txns, &actual, &stat_of)
         }
-        (_, txn) => Err(format!("its transaction is {txn:?}").into()),
+        (_, txn) => Err(broken!([1], "its transaction is {txn:?}")),
     };
     verdict.and_then(|()| if r.is_empty() { Ok(()) } else { Err("bytes behind the record".into()) })
 }
