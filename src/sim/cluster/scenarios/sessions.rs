@@ -324,12 +324,15 @@ fn a_handshake_waits_at_a_paused_leader_and_its_learner_dies() {
 #[test]
 fn the_session_of_such_a_handshake_has_been_silent_since_the_last_epoch() {
     scenario(&calm(), "a queued handshake is recorded", Invariant(19), |s| {
-        let [_, successor] = s.roles();
+        let [first, successor] = s.roles();
         s.wait(3_000)?;
         s.connect_for(successor, 10_000)?;
+        s.request(Op::Ping)?;
         s.abandon_connection();
         s.wait(9_000)?;
         s.let_lead(successor)?;
+        // A member that stops may have served the client, so the session outlives its timeout.
+        s.restart(first)?;
         s.wait(8_500)?;
         lose_a_queued_handshake(s)
     });
