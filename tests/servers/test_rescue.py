@@ -399,11 +399,14 @@ def test_the_route_for_backups_hides_what_the_history_hides(operated, setting):
     assert [http(one[1], f"/backup/transactions?after={zxid - 1:#x}{claim}")[0] for claim in ("", "&has=0")] == [410, 410]
 
 
-def test_a_backup_follows_through_a_restart_without_a_history(operated, tmp_path):
+@pytest.mark.parametrize("has_only_its_snapshot", [False, True])
+def test_a_backup_follows_through_a_restart_without_a_history(operated, tmp_path, has_only_its_snapshot):
     desk, one = operated(settings="ringkeeper.historyHours=0\n")
+    one[1].connect().create("/first")  # Its session stays open, so that the last transaction is a hidden one.
     with following(desk, tmp_path) as backup:
-        desk.run("shell", "create", "/before")
-        wait_until_saved(desk, tmp_path, "/before")
+        if not has_only_its_snapshot:
+            desk.run("shell", "create", "/before")
+            wait_until_saved(desk, tmp_path, "/before")
         backup.send_signal(signal.SIGSTOP)
         one[1].restart()
         desk.run("shell", "create", "/meanwhile")

@@ -2,7 +2,8 @@
 //!
 //! A record cannot be left out or blanked, because digests chain them. So only a caller that follows gets such records: it
 //! has just had the state before them, and sees each value as it is written. Any other caller must take a new snapshot.
-//! A caller that comes from another member shows the checksum of the last record that it got there.
+//! A caller that comes from another member shows the checksum of the last record that it got there. So whoever takes a
+//! snapshot may also read the record that has made its state.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

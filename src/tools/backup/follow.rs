@@ -255,7 +255,16 @@ impl<'a> Follower<'a> {
         contents.compare_digests().map_err(at(&path))?;
         tell(&format!("saved {contents} from {}", saved.member));
         self.trouble = None;
+        self.last = self.fetch_last_record(&saved.member, contents.zxid);
         self.begin_part(contents, false)
+    }
+
+    /// The record that has made the snapshot at `zxid`. The beginning of an epoch has none.
+    fn fetch_last_record(&self, member: &Member, zxid: Zxid) -> Option<LastRecord> {
+        let before = (zxid.counter() > 0).then(|| Zxid(zxid.0 - 1))?;
+        let answer = self.fetch(member, &format!("after={before}")).ok()?;
+        let record = Reader::new(&answer.records).buffer().ok()??;
+        Some(LastRecord { before, zxid, checksum: crc32c::crc32c(record) })
     }
 
     /// Follows one member after the other, each for as long as it can.
