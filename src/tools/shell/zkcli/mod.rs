@@ -28,7 +28,7 @@ use std::time::{Duration, Instant};
 use commands::{Action, COMMANDS};
 use errors::{CliError, Outcome, number};
 use print::{err, out};
-use ringkeeper_client::{Client, Error, Options, State};
+use ringkeeper_client::{Client, Error, Event, Options, State};
 use rustyline::error::ReadlineError;
 use syntax::Call;
 
@@ -135,20 +135,37 @@ impl ZkCli {
             accepts_read_only: self.start.is_read_only,
             ..options.map_err(|text| CliError { text, exit_code: 2, is_fatal: true })?
         };
-        let (prints, has_sasl) = (self.prints_watches.clone(), options.login.is_some());
-        let listener = move |event| {
-            if prints.load(Relaxed) {
-                print::event(&event, has_sasl);
-            }
-        };
-        let client = Client::start(&options, listener).map_err(|error| error.to_string())?;
-        if self.start.waits && !wait_for_connection(&client, timeout) {
+        let client = Client::start(&options, self.event_printer(&options)).map_err(|error| error.to_string())?;
+        if self.start.waits && !self.wait_for_connection(&client, timeout) {
             let cause =
                 "org.apache.zookeeper.KeeperException$ConnectionLossException: KeeperErrorCode = ConnectionLoss";
             return Err(CliError::thrown("io.IOException", cause));
         }
         self.client = Some(Rc::new(client));
         Ok(())
+    }
+
+    fn event_printer(&self, options: &Options) -> impl FnMut(Event) + Send + use<> {
+        let prints = self.prints_watches.clone();
+        let has_sasl = options.login.is_some();
+        move |event| {
+            if prints.load(Relaxed) {
+                print::event(&event, has_sasl);
+            }
+        }
+    }
+
+    /// Waits until the client no longer looks for a server, and that is printed. Returns whether it was in time.
+    fn wait_for_connection(&self, client: &Client, timeout: Duration) -> bool {
+        let began = Instant::now();
+        while client.status().state == State::Connecting {
+            if began.elapsed() >= timeout {
+                return false;
+            }
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        client.listen(self.event_printer(client.options())); // It waits for the earlier events.
+        true
     }
 
     /// Waits until the events so far are printed. Later ones are not printed.
@@ -182,7 +199,7 @@ impl ZkCli {
         let grammar = Rc::new(commands::grammar());
         while !self.is_over {
             let state = self.client.as_ref().map(|client| {
-                wait_for_connection(client, Duration::from_millis(500));
+                self.wait_for_connection(client, Duration::from_millis(500));
                 client.status().state
             });
             let state = match state {
@@ -246,13 +263,4 @@ impl ZkCli {
         }
         Ok(())
     }
-}
-
-/// Waits until the client no longer looks for a server. Returns whether that was in time.
-fn wait_for_connection(client: &Client, timeout: Duration) -> bool {
-    let began = Instant::now();
-    while client.status().state == State::Connecting && began.elapsed() < timeout {
-        std::thread::sleep(Duration::from_millis(2));
-    }
-    client.status().state != State::Connecting
 }
