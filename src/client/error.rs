@@ -1,24 +1,28 @@
 //! Why a request has no result, in words for the user.
 
-use std::fmt;
-
 use ringkeeper_wire::base::ErrorCode;
 use ringkeeper_wire::codec::Malformed;
 
 use ringkeeper_wire::phrases::ACCESS_DENIED;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Error {
     /// The server has refused the request.
+    #[error("{}", meaning(*.0))]
     Refused(ErrorCode),
     /// No server took the request, so it had no effect.
+    #[error("{0}")]
     Unreachable(String),
     /// The connection ended before the answer came. A write may have been done.
+    #[error("the connection ended before the answer came; a change may have been made")]
     ConnectionLoss,
     /// The session is over, with its ephemeral znodes and its watches.
+    #[error("the session has expired")]
     Expired,
+    #[error("{ACCESS_DENIED}: {0}")]
     Login(String),
     /// The server's answer cannot be used.
+    #[error("{0}")]
     Protocol(String),
 }
 
@@ -40,22 +44,6 @@ impl From<Malformed> for Error {
         Error::Protocol(format!("the server's answer cannot be read: {fault}"))
     }
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::Refused(code) => f.write_str(meaning(*code)),
-            Error::Unreachable(why) | Error::Protocol(why) => f.write_str(why),
-            Error::ConnectionLoss => {
-                f.write_str("the connection ended before the answer came; a change may have been made")
-            }
-            Error::Expired => f.write_str("the session has expired"),
-            Error::Login(why) => write!(f, "{ACCESS_DENIED}: {why}"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 fn meaning(code: ErrorCode) -> &'static str {
     use ErrorCode::*;

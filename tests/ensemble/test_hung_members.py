@@ -357,6 +357,6 @@ CHECKS: dict[str, Callable[[], str]] = {
 
 @pytest.mark.isolated
 @pytest.mark.parametrize("story", CHECKS.values(), ids=CHECKS)
-def test_sick(story):
+def test_story(story):
     enter(THREE)
     print(story())
