@@ -14,3 +14,6 @@ mod v0_3_0;
 mod v0_4_0;
 #[rustfmt::skip]
 mod v0_4_0_hidden;
+mod v0_5_0;
+#[rustfmt::skip]
+mod v0_5_0_hidden;
