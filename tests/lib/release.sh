@@ -4,6 +4,8 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 old=$PWD/target/release-$1
 mkdir -p "$old"
+exec 9> "$old.lock"
+flock 9 # Another step may be building the same release.
 git archive "$1" | tar -x -C "$old"
 cargo build --profile checked --locked --bin ringkeeper --manifest-path "$old/Cargo.toml" --target-dir "$old/target"
 echo "$old/target/checked/ringkeeper"

@@ -110,13 +110,15 @@ STEPS = [
     Step("runner", BOTH, [[*PYTEST, f"{RUNNER_TESTS}::Outcomes", f"{RUNNER_TESTS}::Runs"]], needs=["venv"]),
 ]
 
+# Each has a cluster of its own. Together they take longer than one program may.
+KUBERNETES_STORIES = ["locks", "logins", "changes", "basics", "rollbacks", "rendered", "recovery"]
 NEW_SEED = os.environ.get("RINGKEEPER_FIRST", str(random.randrange(10**6, 10**12)))
 STEPS += [
     replace(suite("rehearsal", NIGHTLY, f"python3 tests/soak/rehearsal --seed {NEW_SEED}",
                   "system debian venv jars39 chdb monitoring installing"), on_lto=True, runs_alone=True),
     replace(pytest("kernels", NIGHTLY, "tests/kernels", "guest"), on_lto=True),
-    replace(suite("kubernetes", NIGHTLY, "python3 tests/install/run.py kubernetes", "system debian jars39 sasl installing kubernetes"),
-            on_lto=True),
+    *(replace(suite(f"kubernetes-{story}", NIGHTLY, f"python3 tests/install/run.py kubernetes:{story},",
+                    "system debian jars39 sasl installing kubernetes"), on_lto=True) for story in KUBERNETES_STORIES),
     replace(suite("publishing", NIGHTLY, "python3 tests/install/run.py cross publishing",
                   "system debian jars39 sasl installing kubernetes publishing aarch64"), on_lto=True),
     replace(pytest("aarch64", NIGHTLY, "tests/install/test_aarch64.py", "tools aarch64"), on_lto=True),
@@ -137,6 +139,7 @@ STEPS += [
 ]
 
 GROUPS = {
+    "kubernetes": [f"kubernetes-{story}" for story in KUBERNETES_STORIES],
     "lint": ["format", "clippy", "rustdoc", "linters", "dependencies"],
     "interop": ["kazoo", "kazoo-kerberos", "clients", "tls", "audit", "sasl"],
 }

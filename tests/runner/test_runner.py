@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -126,7 +127,12 @@ class Runs(InFolder):
     def test_the_nightly_size_only_repeats_the_gate(self):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
-                         ["rehearsal", "kernels", "kubernetes", "publishing", "aarch64", "migration", "storm", "first-command"])
+                         ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
+                          "publishing", "aarch64", "migration", "storm", "first-command"])
+
+    def test_each_story_on_kubernetes_has_a_step(self):
+        stories = (HERE.parent / "install/kubernetes.py").read_text().partition("STORIES = {")[2]
+        self.assertEqual(set(re.findall(r'(\w+)": \[', stories)), set(steps.KUBERNETES_STORIES))
 
     def test_only_a_listed_skip_passes_continuous_integration(self):
         listed = "SKIPPED: advisories: the database cannot be reached from here"
