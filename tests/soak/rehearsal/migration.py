@@ -70,6 +70,8 @@ def from_apache(world):
     for host in world.members:
         on(host, "adopt", "plan.sh prepare", replace={"/etc/zookeeper/conf": f"{host.directory}/apache"})
         add_newer_settings(host)
+        # The plan carries Apache's flag over, and advises this line.
+        shell(f"echo admin.enableServer=true | ssh {host} sudo tee -a /etc/ringkeeper/zoo.cfg")
     last = leader(world.members)
     for host in [*(it for it in world.members if it is not last), last]:
         # All clients reconnect when an Apache leader is lost.

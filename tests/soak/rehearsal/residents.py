@@ -142,6 +142,7 @@ class Mortal(Resident):
     BOUND, MORE_BESIDE_APACHE = 1.75 * TIMEOUT + 2 * 2 + 2, (2 * 5 + 2) * 2
     ACROSS_EPOCHS = 2.1 * TIMEOUT + 3
     epoch, worked, deaths = None, 0.0, 0
+    ran_apache = False
 
     def step(self):
         # Only time with a quorum counts, and a quick step shows that there was one.
@@ -152,10 +153,13 @@ class Mortal(Resident):
             self.worked = -2 * self.pause
         elif self.epoch != self.client.last_zxid >> 32 and self.world.is_mixed:
             self.worked = 0.0  # Leaders of Apache and of earlier releases restart the timeouts.
+        elif self.ran_apache and not self.world.runs_apache:
+            self.worked = 0.0  # The bound across epochs begins when the last Apache member has been replaced.
         elif self.worked > max(self.BOUND, self.ACROSS_EPOCHS) + self.MORE_BESIDE_APACHE * self.world.runs_apache:
             found(f"a dead client's lock has outlived its bound: a quorum has worked for {self.worked:.0f} s")
             self.worked = float("-inf")
         self.epoch = self.client.last_zxid >> 32
+        self.ran_apache = self.world.runs_apache
         return True
 
     def take_and_die(self):
