@@ -106,6 +106,10 @@ impl Learners {
         let now = self.clock.now();
         let due = self.iter_mut().filter_map(|(link, learner)| {
             learner.sync_not_before.take_if(|until| *until <= now)?;
+            // On an observer master a commit may have begun the synchronization meanwhile.
+            if learner.stage != LinkStage::Promised && mark("a link is synchronized once") {
+                return None;
+            }
             learner.last_seen = now; // The learner had nothing to answer until now.
             Some(link)
         });

@@ -220,6 +220,32 @@ fn an_observers_master_hears_nothing_and_is_still_heard() {
 }
 
 #[test]
+fn a_commit_ends_an_observers_wait_for_its_synchronization() {
+    let plan = Plan { votes: vec![true, true, true, false, false], ..mastered() };
+    scenario(&plan, "a link is synchronized once", Invariant(40), |s| {
+        let [_, _, other_master, restarting, busy] = s.roles();
+        s.stop(other_master);
+        s.wait(3_000)?;
+        s.restart(restarting)?;
+        // Each restart waits for the pause between two synchronizations, and commits come between the master's ticks.
+        for _ in 0..2 {
+            s.stop(restarting);
+            s.boot(restarting)?;
+            s.connect_to(busy)?;
+            let end = s.now + s.plan.election_us();
+            while !s.serves(restarting) {
+                must_be(s.now < end, 40, "the observer comes back")?;
+                s.write(b"")?;
+            }
+        }
+        s.wait(300)?;
+        let links = s.network.of_member(restarting);
+        s.wait(2_000)?;
+        must_be(s.network.of_member(restarting) == links, 40, "the observer keeps its link")
+    });
+}
+
+#[test]
 fn the_preferred_voter_does_not_reach_the_other_follower() {
     scenario(&Plan { preferred: Some(0), ..calm() }, "a priority needs reach", Invariant(69), |s| {
         s.let_lead(2)?;
