@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import select
 import shlex
 import shutil
 import signal
@@ -155,6 +156,28 @@ def test_the_past_survives_a_snapshot_on_every_member_and_the_others_fill_each_g
     three[1].write_configuration()
     three[1].process.send_signal(signal.SIGHUP)
     wait_for("the earlier files go", lambda: not list(three[1].data.glob("ringkeeper/earlier/*")), 30)
+
+
+def relay_until_the_history_is_asked(listener, member):
+    """Stands before the member's admin port, and then dies."""
+    with listener:
+        while True:
+            with listener.accept()[0] as caller, socket.create_connection(member.admin.split(":")) as port:
+                while data := (source := select.select([caller, port], [], [])[0][0]).recv(1 << 16):
+                    if data.startswith(b"GET /api/"):
+                        return listener.close()
+                    (port if source is caller else caller).sendall(data)
+
+
+def test_an_undo_asks_the_others_when_its_member_dies(operated):
+    desk, three = operated(3)
+    desk.run("shell", "create", "/app", "value")
+    desk.run("shell", "rm", "/app")
+    listener = socket.create_server(("127.0.0.1", 0))
+    admin = f"127.0.0.1:{listener.getsockname()[1]},{three[2].admin},{three[3].admin}"
+    threading.Thread(target=relay_until_the_history_is_asked, args=[listener, three[1]], daemon=True).start()
+    assert "1 created" in desk.run("undo", "/app", "--yes", "--admin", admin)
+    assert listener.fileno() == -1, "the first member was asked"
 
 
 def test_an_undo_does_not_believe_a_member_that_is_cut_off(operated):

@@ -80,10 +80,14 @@ impl AdminPorts {
 
     /// The other members of the ensemble of `first` that answer, those first that serve.
     pub fn others(&self, options: &Options, first: &AdminAddress) -> Vec<AdminAddress> {
+        let identity = Identity::ask(&probing(options), first).unwrap_or_default();
+        self.others_than(options, first, identity)
+    }
+
+    /// As [`AdminPorts::others`], from what `first` has said earlier. It may have failed since.
+    pub(crate) fn others_than(&self, options: &Options, first: &AdminAddress, identity: Identity) -> Vec<AdminAddress> {
         let options = &probing(options);
-        let Ok(Identity { id, list: Some(list), admin_ports, ensemble, .. }) = Identity::ask(options, first) else {
-            return Vec::new();
-        };
+        let Identity { id, list: Some(list), admin_ports, ensemble, .. } = identity else { return Vec::new() };
         let named = list.members.values().filter(|member| Some(member.id) != id).map(|member| {
             first
                 .towards(admin_ports.get(&member.id).cloned().unwrap_or_else(|| first.on(&member.addresses[0].host).at))

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::request::{self, no_admin_port};
 use super::source::{all_pages, unreadable};
-use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
+use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble, probing};
 use crate::shell::context::Shell;
 use crate::shell::failure::{Failure, Kind, Outcome};
 
@@ -25,6 +25,8 @@ pub(crate) struct Members {
     options: Options,
     ports: AdminPorts,
     first: AdminAddress,
+    /// Asked at the start, so that the others can be found if `first` fails.
+    first_identity: Identity,
     others: OnceCell<Vec<AdminAddress>>,
     /// The session of a command that will write. Only members that have it, and all before it, are believed.
     pub(super) writer: Option<Rc<Client>>,
@@ -55,6 +57,7 @@ impl Members {
         Ok(Members {
             options: shell.options.clone(),
             ports,
+            first_identity: Identity::ask(&probing(&shell.options), &first).unwrap_or_default(),
             first,
             others: OnceCell::new(),
             writer: None,
@@ -88,9 +91,10 @@ impl Members {
         is_whole: impl Fn(&T) -> bool,
         merge: impl Fn(T, T) -> T,
     ) -> Outcome<T> {
+        let find_others = || self.ports.others_than(&self.options, &self.first, self.first_identity.clone());
         let (mut result, mut at) = (ask(&self.first), 0);
         while !result.as_ref().map_or_else(is_final, &is_whole)
-            && let Some(other) = self.others.get_or_init(|| self.ports.others(&self.options, &self.first)).get(at)
+            && let Some(other) = self.others.get_or_init(find_others).get(at)
         {
             result = match (result, ask(other)) {
                 (Ok(so_far), Ok(more)) => Ok(merge(so_far, more)),
