@@ -26,7 +26,7 @@ pub(crate) struct Members {
     ports: AdminPorts,
     first: AdminAddress,
     /// Asked at the start, so that the others can be found if `first` fails.
-    first_identity: Identity,
+    first_identity: Option<Identity>,
     others: OnceCell<Vec<AdminAddress>>,
     /// The session of a command that will write. Only members that have it, and all before it, are believed.
     pub(super) writer: Option<Rc<Client>>,
@@ -57,7 +57,7 @@ impl Members {
         Ok(Members {
             options: shell.options.clone(),
             ports,
-            first_identity: Identity::ask(&probing(&shell.options), &first).unwrap_or_default(),
+            first_identity: Identity::ask(&probing(&shell.options), &first).ok(),
             first,
             others: OnceCell::new(),
             writer: None,
@@ -91,7 +91,10 @@ impl Members {
         is_whole: impl Fn(&T) -> bool,
         merge: impl Fn(T, T) -> T,
     ) -> Outcome<T> {
-        let find_others = || self.ports.others_than(&self.options, &self.first, self.first_identity.clone());
+        let find_others = || match self.first_identity.clone() {
+            Some(identity) => self.ports.others_than(&self.options, &self.first, identity),
+            None => self.ports.others(&self.options, &self.first),
+        };
         let (mut result, mut at) = (ask(&self.first), 0);
         while !result.as_ref().map_or_else(is_final, &is_whole)
             && let Some(other) = self.others.get_or_init(find_others).get(at)
