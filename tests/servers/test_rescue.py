@@ -10,6 +10,7 @@ import socket
 import subprocess
 import threading
 import time
+from http.client import HTTPConnection
 
 import pytest
 from desk import SUPER, Desk, http, metric
@@ -420,6 +421,26 @@ def test_the_route_for_backups_hides_what_the_history_hides(operated, setting):
     with one[1].connect() as client:
         zxid = client.create("/clés", b"secret")[1].czxid
     assert [http(one[1], f"/backup/transactions?after={zxid - 1:#x}{claim}")[0] for claim in ("", "&has=0")] == [410, 410]
+
+
+def test_a_snapshot_gives_the_checksum_of_its_last_record_but_not_the_record(operated):
+    _, one = operated(settings="ringkeeper.historyHours=0\n")
+
+    def checksum():
+        with contextlib.closing(HTTPConnection(one[1].admin)) as port:
+            port.request("GET", f"{route}&checksum=true", headers={"Authorization": "ip"})
+            answer = port.getresponse()
+            assert (answer.status, answer.read()) == (200, b"")
+            return answer.getheader("checksum")
+
+    with one[1].connect() as client:
+        route = f"/backup/transactions?after={client.create('/secret-name')[1].czxid:#x}"
+        client.delete("/secret-name")
+        assert checksum() is None
+        assert http(one[1], "/commands/snapshot")[0] == 200
+        assert http(one[1], route)[0] == 410
+        status, body = http(one[1], f"{route}&has={checksum()}")
+        assert status == 200 and b"secret" not in body
 
 
 @pytest.mark.parametrize("has_only_its_snapshot", [False, True])

@@ -97,9 +97,6 @@ pub(super) async fn snapshot(request: &Parts, is_for_disk: bool, control: &Contr
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the snapshot command started");
     outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
     control.note_follower(request, state.zxid);
-    if state.zxid.counter() > 0 {
-        control.note_follower(request, Zxid(state.zxid.0 - 1));
-    }
     Ok(SnapshotBody {
         machines: control.machines.clone(),
         state,

@@ -2,8 +2,8 @@
 //!
 //! A record cannot be left out or blanked, because digests chain them. So only a caller that follows gets such records: it
 //! has just had the state before them, and sees each value as it is written. Any other caller must take a new snapshot.
-//! A caller that comes from another member shows the checksum of the last record that it got there. So whoever takes a
-//! snapshot may also read the record that has made its state.
+//! A caller that comes from another member shows the checksum of the last record that it got there. If it has only a
+//! snapshot, it is told that checksum, but never the record.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -44,6 +44,12 @@ impl Control {
     }
 
     /// Whether the caller has followed up to `zxid`.
+    pub(super) fn is_follower(&self, request: &Parts, zxid: Zxid) -> bool {
+        let caller = self.follower(request, zxid);
+        locked(&self.forgetting.followers).iter().any(|(it, since)| *it == caller && since.elapsed() < PAUSE_MAX)
+    }
+
+    /// As [`Control::is_follower`], for a caller that goes on from there.
     pub(super) fn take_follower(&self, request: &Parts, zxid: Zxid) -> bool {
         let (mut followers, caller) = (locked(&self.forgetting.followers), self.follower(request, zxid));
         let at = followers.iter().position(|(it, since)| *it == caller && since.elapsed() < PAUSE_MAX);

@@ -26,6 +26,7 @@ use ringkeeper_state::journal::{ReadSegment, SegmentId, Walk};
 use ringkeeper_state::mail::Outcome;
 use ringkeeper_sys::cached_file::CachedFile;
 use ringkeeper_wire::base::{Id, WallMs, Zxid, limits};
+use ringkeeper_wire::codec;
 use rustix::fs::{Advice, fadvise};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -111,8 +112,12 @@ impl Readable {
 #[derive(serde::Deserialize)]
 struct After {
     after: String,
-    /// The CRC-32C of the next record, if the caller has that already.
+    /// The CRC-32C of the next record, if the caller has that already. If it is right, the header `checksum` takes that
+    /// record's place.
     has: Option<u32>,
+    /// Asks only for that header. The caller must have the state after the next record.
+    #[serde(default)]
+    checksum: bool,
 }
 
 pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> Result<Response, Failure> {
@@ -125,6 +130,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
     };
     let after = Query::<After>::try_from_uri(&request.uri).ok();
     let checksum = after.as_ref().and_then(|it| it.has);
+    let wants_checksum = after.as_ref().is_some_and(|it| it.checksum);
     let after = after.and_then(|it| i64::from_str_radix(it.after.strip_prefix("0x")?, 16).ok()).filter(|it| *it >= 0);
     let after = Zxid(after.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "name a zxid: ?after=0x1f"))?);
     let readable =
@@ -138,8 +144,20 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         }
         false => (Bytes::new(), after),
     };
-    let (follows, bounds, records) = (control.take_follower(&request, after), control.history_bounds(), body.clone());
-    let follows = follows || checksum.is_some_and(|it| forgetting::continues(&records, it, time));
+    let first = codec::Reader::new(&body).buffer().ok().flatten();
+    let first_checksum = || first.map(|record| ("checksum", crc32c::crc32c(record).to_string()));
+    if wants_checksum {
+        let has_its_state = control.is_follower(&request, Zxid(after.0.saturating_add(1)));
+        return Ok(AppendHeaders(first_checksum().filter(|_| has_its_state)).into_response());
+    }
+    let has_first = checksum.is_some_and(|it| forgetting::continues(&body, it, time));
+    let (body, left_out) = match first {
+        Some(record) if has_first => (body.slice(size_of::<u32>() + record.len()..), first_checksum()),
+        _ => (body.clone(), None),
+    };
+    let follows = control.take_follower(&request, after) || has_first;
+    let bounds = control.history_bounds();
+    let records = body.clone();
     if !follows && aside(move || forgetting::shows_forgotten(&records, &bounds, time)).await {
         let why = format!(
             "ringkeeper.historyHours, historyMb or historyForget hides transactions after zxid {after} [RK2130]"
@@ -154,7 +172,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
     }
     let current = [("time", Some(time.0)), ("digest", digest)].into_iter().filter(|_| last >= newest);
     let headers = current.filter_map(|(name, value)| Some((name, value?.to_string()))).chain(ensemble);
-    Ok((AppendHeaders(headers), body).into_response())
+    Ok((AppendHeaders(headers.chain(left_out)), body).into_response())
 }
 
 async fn admit(request: &mut Parts, control: &Control) -> Result<IpAddr, Failure> {

@@ -262,9 +262,8 @@ impl<'a> Follower<'a> {
     /// The record that has made the snapshot at `zxid`. The beginning of an epoch has none.
     fn fetch_last_record(&self, member: &Member, zxid: Zxid) -> Option<LastRecord> {
         let before = (zxid.counter() > 0).then(|| Zxid(zxid.0 - 1))?;
-        let answer = self.fetch(member, &format!("after={before}")).ok()?;
-        let record = Reader::new(&answer.records).buffer().ok()??;
-        Some(LastRecord { before, zxid, checksum: crc32c::crc32c(record) })
+        let checksum = self.fetch(member, &format!("after={before}&checksum=true")).ok()?.checksum?;
+        Some(LastRecord { before, zxid, checksum })
     }
 
     /// Follows one member after the other, each for as long as it can.
@@ -356,13 +355,8 @@ impl<'a> Follower<'a> {
         let after = self.open.as_ref().expect("a part is open").contents.zxid;
         let answer = self.fetch(member, &format!("after={after}"));
         let (Err(Stop::Gap(_)), Some(last)) = (&answer, self.last.filter(|it| it.zxid == after)) else { return answer };
-        let mut again = self.fetch(member, &format!("after={}&has={}", last.before, last.checksum))?;
-        let first = Reader::new(&again.records).buffer().ok().flatten();
-        let Some(length) = first.filter(|it| crc32c::crc32c(it) == last.checksum).map(<[u8]>::len) else {
-            return answer;
-        };
-        again.records.drain(..size_of::<i32>() + length);
-        Ok(again)
+        let again = self.fetch(member, &format!("after={}&has={}", last.before, last.checksum))?;
+        if again.checksum == Some(last.checksum) { Ok(again) } else { answer }
     }
 
     fn fetch(&self, member: &Member, query: &str) -> Result<Answer, Stop> {
@@ -385,11 +379,12 @@ impl<'a> Follower<'a> {
             records,
             time: number("time").map(WallMs),
             digest: number("digest"),
+            checksum: number("checksum").and_then(|it| u32::try_from(it).ok()),
             identity: head.header("ensemble").map(str::to_owned),
         })
     }
 
-    fn take(&mut self, Answer { records, time, digest, identity }: Answer, member: &Member) -> Result<(), Stop> {
+    fn take(&mut self, Answer { records, time, digest, identity, .. }: Answer, member: &Member) -> Result<(), Stop> {
         let path = Part { directory: self.directory, number: self.number }.log();
         let told = Provenance { identity, ..member.ensemble() };
         if told.differs_from(&self.ensemble) {
@@ -463,6 +458,8 @@ struct Answer {
     records: Vec<u8>,
     time: Option<WallMs>,
     digest: Option<i64>,
+    /// Of the first record, if the member has left that out.
+    checksum: Option<u32>,
     identity: Option<String>,
 }
 
