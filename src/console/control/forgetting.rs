@@ -31,6 +31,11 @@ pub(crate) struct Forgetting {
     followers: Mutex<VecDeque<(Follower, Instant)>>,
 }
 
+/// Where `caller` is noted, unless it has paused for too long.
+fn position(followers: &VecDeque<(Follower, Instant)>, caller: &Follower) -> Option<usize> {
+    followers.iter().position(|(it, since)| it == caller && since.elapsed() < PAUSE_MAX)
+}
+
 impl Control {
     fn follower(&self, request: &Parts, zxid: Zxid) -> Follower {
         (Caller::of(request).address.ip(), self.identify(request).unwrap_or_default(), zxid)
@@ -46,14 +51,13 @@ impl Control {
     /// Whether the caller has followed up to `zxid`.
     pub(super) fn is_follower(&self, request: &Parts, zxid: Zxid) -> bool {
         let caller = self.follower(request, zxid);
-        locked(&self.forgetting.followers).iter().any(|(it, since)| *it == caller && since.elapsed() < PAUSE_MAX)
+        position(&locked(&self.forgetting.followers), &caller).is_some()
     }
 
     /// As [`Control::is_follower`], for a caller that goes on from there.
     pub(super) fn take_follower(&self, request: &Parts, zxid: Zxid) -> bool {
         let (mut followers, caller) = (locked(&self.forgetting.followers), self.follower(request, zxid));
-        let at = followers.iter().position(|(it, since)| *it == caller && since.elapsed() < PAUSE_MAX);
-        at.and_then(|at| followers.remove(at)).is_some()
+        position(&followers, &caller).and_then(|at| followers.remove(at)).is_some()
     }
 
     /// Without this call, the bounds stay as they were at the start.

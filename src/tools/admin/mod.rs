@@ -64,18 +64,37 @@ impl AdminPorts {
 
     /// The first port of a ringkeeper that serves, or else the best that answers. Errors: why none does.
     pub fn choose(&self, options: &Options) -> Result<AdminAddress, String> {
-        if let ([only], false) = (&self.addresses[..], self.is_guess) {
+        if let Some(only) = self.only_named() {
             return Ok(only.clone());
         }
+        self.best(options).map(|(address, _)| address)
+    }
+
+    /// As [`AdminPorts::choose`], with the port's identity. A single named port is chosen even if its probe fails.
+    pub(crate) fn choose_and_identify(&self, options: &Options) -> Result<(AdminAddress, Option<Identity>), String> {
+        match (self.best(options), self.only_named()) {
+            (Ok((address, identity)), _) => Ok((address, Some(identity))),
+            (Err(_), Some(only)) => Ok((only.clone(), None)),
+            (Err(why), None) => Err(why),
+        }
+    }
+
+    fn only_named(&self) -> Option<&AdminAddress> {
+        self.addresses.first().filter(|_| self.addresses.len() == 1 && !self.is_guess)
+    }
+
+    fn best(&self, options: &Options) -> Result<(AdminAddress, Identity), String> {
         let (mut others, mut faults) = (Vec::new(), Vec::new());
         for address in &self.addresses {
             match self.probe(options, address) {
-                Ok(identity) if identity.is_list_current && identity.unready.is_none() => return Ok(address.clone()),
-                Ok(identity) => others.push((!identity.is_list_current, address)),
+                Ok(identity) if identity.is_list_current && identity.unready.is_none() => {
+                    return Ok((address.clone(), identity));
+                }
+                Ok(identity) => others.push((address.clone(), identity)),
                 Err(why) => faults.push(why),
             }
         }
-        others.iter().min_by_key(|it| it.0).map(|it| it.1.clone()).ok_or_else(|| faults.join("; "))
+        others.into_iter().min_by_key(|(_, identity)| !identity.is_list_current).ok_or_else(|| faults.join("; "))
     }
 
     /// The other members of the ensemble of `first` that answer, those first that serve.

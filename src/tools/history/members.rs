@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 
 use super::request::{self, no_admin_port};
 use super::source::{all_pages, unreadable};
-use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble, probing};
+use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::shell::context::Shell;
 use crate::shell::failure::{Failure, Kind, Outcome};
 
@@ -53,12 +53,12 @@ fn unknown(known: &Known) -> Vec<Stretch> {
 impl Members {
     pub fn find(shell: &Shell) -> Outcome<Members> {
         let ports = AdminPorts::new(&shell.options, shell.admin.as_deref()).map_err(|why| no_admin_port(&why))?;
-        let first = ports.choose(&shell.options).map_err(|why| no_admin_port(&why))?;
+        let (first, first_identity) = ports.choose_and_identify(&shell.options).map_err(|why| no_admin_port(&why))?;
         Ok(Members {
             options: shell.options.clone(),
             ports,
-            first_identity: Identity::ask(&probing(&shell.options), &first).ok(),
             first,
+            first_identity,
             others: OnceCell::new(),
             writer: None,
             ensemble: OnceCell::new(),
