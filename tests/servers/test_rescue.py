@@ -159,15 +159,41 @@ def test_the_past_survives_a_snapshot_on_every_member_and_the_others_fill_each_g
     wait_for("the earlier files go", lambda: not list(three[1].data.glob("ringkeeper/earlier/*")), 30)
 
 
+def relay_unless_the_history_is_asked(caller, member):
+    """Stands before the member's admin port for one connection. Returns whether it has passed everything on."""
+    with socket.create_connection(member.admin.split(":")) as port:
+        while data := (source := select.select([caller, port], [], [])[0][0]).recv(1 << 16):
+            if data.startswith(b"GET /api/"):
+                return False
+            (port if source is caller else caller).sendall(data)
+    return True
+
+
 def relay_until_the_history_is_asked(listener, member):
-    """Stands before the member's admin port, and then dies."""
-    with listener:
-        while True:
-            with listener.accept()[0] as caller, socket.create_connection(member.admin.split(":")) as port:
-                while data := (source := select.select([caller, port], [], [])[0][0]).recv(1 << 16):
-                    if data.startswith(b"GET /api/"):
-                        return listener.close()
-                    (port if source is caller else caller).sendall(data)
+    while True:
+        with listener.accept()[0] as caller:
+            if not relay_unless_the_history_is_asked(caller, member):
+                return listener.close()
+
+
+def relay_after_one_failure(listener, member):
+    listener.accept()[0].close()
+    while True:
+        with listener.accept()[0] as caller:
+            relay_unless_the_history_is_asked(caller, member)
+
+
+def test_a_member_that_failed_its_first_probe_still_names_the_others(operated):
+    desk, three = operated(3, start=False)
+    three[1].settings += f"ringkeeper.consoleMembers=2={three[2].admin},3={three[3].admin}\n"
+    three.__enter__()
+    with three.leader().connect() as client:
+        created = client.create("/app")[1].czxid
+    for member in three.members:
+        wait_until_noted(member, created)
+    listener = socket.create_server(("127.0.0.1", 0))
+    threading.Thread(target=relay_after_one_failure, args=[listener, three[1]], daemon=True).start()
+    assert "create" in desk.run("history", "/app", "--admin", f"127.0.0.1:{listener.getsockname()[1]}")
 
 
 def test_an_undo_asks_the_others_when_its_member_dies(operated):
