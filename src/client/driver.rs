@@ -3,12 +3,13 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mio::{Events, Interest, Poll, Token, Waker};
 use ringkeeper_wire::base::PeerAddress;
 use ringkeeper_wire::codec::frame;
 
+use super::clock::Instant;
 use super::dial::{self, Handshake};
 use super::listener::{EventQueue, Listener, Task};
 use super::session::Session;

@@ -4,12 +4,13 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringkeeper_wire::base::{ErrorCode, PeerAddress, SplitMix64};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
+use super::clock::Instant;
 use super::driver::{Driver, Shared};
 use super::listener::Task;
 use super::session::Request;

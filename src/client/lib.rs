@@ -19,6 +19,7 @@
 
 mod args;
 mod change;
+mod clock;
 mod diagnosis;
 mod dial;
 mod driver;

@@ -3,13 +3,14 @@
 
 use std::collections::VecDeque;
 use std::sync::mpsc::Sender;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringkeeper_wire::base::{ErrorCode, PeerAddress, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply::{EventKind, framed};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
+use super::clock::Instant;
 use super::watches::{Watch, Watches};
 use super::{Error, Options};
 
@@ -22,8 +23,8 @@ pub enum State {
     #[default]
     Connecting,
     /// A server has answered a request that was sent within the last two thirds of the session timeout. An Apache
-    /// follower answers for a while without its leader, and a suspended host's clock stops, so a lock needs a fencing
-    /// token all the same.
+    /// follower answers for a while without its leader, and a process can stall after it has asked, so a lock needs a
+    /// fencing token all the same.
     Connected,
     /// Connected to a server that has no quorum.
     ReadOnly,
