@@ -12,6 +12,11 @@ pub struct Lock {
     pub fencing_token: Zxid,
 }
 
+/// A contender's place in the queue. Curator and `ringkeeper shell lock` put a prefix before `lock-`.
+fn sequence(name: &str) -> Option<u64> {
+    name.rsplit_once("lock-")?.1.parse().ok()
+}
+
 pub fn acquire(options: &Options, path: &str) -> Result<Lock, Error> {
     let client = Client::connect(options)?;
     let (sender, events) = channel();
@@ -24,12 +29,12 @@ pub fn acquire(options: &Options, path: &str) -> Result<Lock, Error> {
     let own = client.create(NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..node }).wait()?;
     loop {
         let (names, _) = client.children(path, false).wait()?;
-        let contenders = names.iter().map(|name| format!("{path}/{name}"));
-        let Some(predecessor) = contenders.filter(|other| *other < own).max() else {
+        let is_ahead = |name: &&String| sequence(name).is_some() && sequence(name) < sequence(&own);
+        let Some(predecessor) = names.iter().filter(is_ahead).max_by_key(|name| sequence(name)) else {
             let fencing_token = client.stat(&own, false).wait()?.czxid;
             return Ok(Lock { client, fencing_token });
         };
-        if client.get(&predecessor, true).found()?.is_some() {
+        if client.get(&format!("{path}/{predecessor}"), true).found()?.is_some() {
             // The watch or a change of the session's state ends the wait.
             events.recv().map_err(|_| Error::Expired)?;
         }
@@ -40,7 +45,8 @@ pub fn acquire(options: &Options, path: &str) -> Result<Lock, Error> {
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let servers = std::env::args().nth(1).ok_or("usage: lock HOST:PORT[,HOST:PORT...]")?;
     let lock = acquire(&Options::new(&servers)?, "/report-lock")?;
-    // In any other state, somebody else may have the lock by now.
+    // In any other state, somebody else may have the lock by now. Even this one is no proof: an Apache follower
+    // answers for a while without its leader. Only the token protects the resource.
     if lock.client.status().state != ringkeeper_client::State::Connected {
         return Err("the lock may be lost".into());
     }

@@ -4,7 +4,7 @@
 mod lock;
 
 use std::collections::BTreeSet;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -151,4 +151,21 @@ fn the_example_lock_has_one_holder_and_rising_tokens() {
     });
     let tokens = tokens.into_inner().unwrap();
     assert!(tokens.len() == 8 && tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+}
+
+#[test]
+fn the_example_lock_waits_only_for_contenders_with_a_lower_number() {
+    let (_server, options) = start();
+    let holder = lock::acquire(&options, "/report").unwrap();
+    let other = Client::connect(&options).unwrap();
+    other.create(NewNode::new("/report/config", b"")).wait().unwrap();
+    let (sender, tokens) = channel();
+    thread::spawn(move || sender.send(lock::acquire(&options, "/report").unwrap().fencing_token));
+    while other.children("/report", false).wait().unwrap().0.len() < 3 {
+        assert_eq!(tokens.recv_timeout(Duration::from_millis(5)), Err(RecvTimeoutError::Timeout));
+    }
+    other.create(NewNode { is_sequential: true, ..NewNode::new("/report/_c_1-lock-", b"") }).wait().unwrap();
+    let first_token = holder.fencing_token;
+    drop(holder);
+    assert!(tokens.recv_timeout(PATIENCE).unwrap() > first_token);
 }
