@@ -22,6 +22,9 @@ pub struct Client {
 
 impl Client {
     /// A client that makes a full handshake each time. Errors: which store cannot be used, and why.
+    ///
+    /// **`named_by: None` turns host name verification off.** With `Some`, a certificate must name its server, and a
+    /// refusal cites that text as the setting that requires it.
     pub fn new(trust_store: Store, key_store: Option<Store>, named_by: Option<&'static str>) -> Result<Client, String> {
         // Java and OpenSSL list the groups in this order.
         let kx_groups = vec![X25519, SECP256R1, SECP384R1, &super::curves::Secp521r1];

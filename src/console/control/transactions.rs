@@ -129,7 +129,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         }
     };
     let after = Query::<After>::try_from_uri(&request.uri).ok();
-    let checksum = after.as_ref().and_then(|it| it.has);
+    let claimed_checksum = after.as_ref().and_then(|it| it.has);
     let wants_checksum = after.as_ref().is_some_and(|it| it.checksum);
     let after = after.and_then(|it| i64::from_str_radix(it.after.strip_prefix("0x")?, 16).ok()).filter(|it| *it >= 0);
     let after = Zxid(after.ok_or_else(|| Failure::new(StatusCode::BAD_REQUEST, "name a zxid: ?after=0x1f"))?);
@@ -150,7 +150,7 @@ pub(super) async fn list(State(control): State<Control>, mut request: Parts) -> 
         let has_its_state = control.is_follower(&request, Zxid(after.0.saturating_add(1)));
         return Ok(AppendHeaders(first_checksum().filter(|_| has_its_state)).into_response());
     }
-    let has_first = checksum.is_some_and(|it| forgetting::continues(&body, it, time));
+    let has_first = claimed_checksum.is_some_and(|it| forgetting::continues(&body, it, time));
     let (body, left_out) = match first {
         Some(record) if has_first => (body.slice(size_of::<u32>() + record.len()..), first_checksum()),
         _ => (body.clone(), None),
