@@ -155,6 +155,8 @@ def disaster(world):
     for host in world.members:
         host.new_disk()
         write_myid(host)
+        # A new machine also lacks the flags that a migration has carried over from Apache.
+        (host.directory / "etc/java.env").unlink(missing_ok=True)
         shell(f"rm {host.directory}/etc/zoo.cfg*; {pages.lines('secure', 'put()')} put {host} zoo.cfg < zoo.cfg")
     follow("disaster", "backup restore", replace={"do ringkeeper": "do ssh zk$n sudo ringkeeper", "$n.cfg": "/etc/ringkeeper/zoo.cfg",
                                                   'current --at "before $zxid"': "$PWD/current"})
