@@ -143,11 +143,14 @@ class Mortal(Resident):
     ACROSS_EPOCHS = 2.1 * TIMEOUT + 3
     epoch, worked, deaths = None, 0.0, 0
     ran_apache = False
+    synced = 0.0
 
     def step(self):
-        # Only time with a quorum counts, and a quick step shows that there was one.
-        self.worked += min(time.monotonic() - self.progressed, 2 * self.pause)
         self.client.sync()
+        # Only time with a quorum counts. Two syncs in quick succession show that there was one between them.
+        previous, self.synced = self.synced, time.monotonic()
+        if self.synced - previous <= 2 * self.pause:
+            self.worked += self.synced - previous
         if not self.client.exists(self.PATH):
             self.take_and_die()
             self.worked = -2 * self.pause
