@@ -21,6 +21,8 @@ CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4
 ALL_FLAGS, READ_FLAGS = bytes([0xff, 0x72]), bytes([0xc5, 0x32])
 CLOSED = [(wire.ALL, "digest", "nobody:x")]
 SETTINGS = "ringkeeper.maxMultiOperations=3000\nringkeeper.pin=false\naudit.enable=true\n4lw.commands.whitelist=*,csnp,rqld,ydld\n"
+# `bench` writes as much as the machine can. The audit log must not rotate before it is read.
+SETTINGS += "ringkeeper.auditFileMb=1024\n"
 
 
 def same(actual, due):
