@@ -17,6 +17,12 @@ fn sequence(name: &str) -> Option<u64> {
     name.rsplit_once("lock-")?.1.parse().ok()
 }
 
+/// From 2^31 - 1 on, numbers repeat or turn negative, and no longer show who came first.
+pub fn own_place(znode: &str) -> Result<u64, Error> {
+    let place = sequence(znode).filter(|number| *number < i32::MAX as u64);
+    place.ok_or_else(|| Error::Protocol(format!("the sequence number of {znode} has overflowed; use a new path")))
+}
+
 pub fn acquire(options: &Options, path: &str) -> Result<Lock, Error> {
     let client = Client::connect(options)?;
     let (sender, events) = channel();
@@ -27,9 +33,10 @@ pub fn acquire(options: &Options, path: &str) -> Result<Lock, Error> {
     }
     let node = NewNode::new(&format!("{path}/lock-"), b"");
     let own = client.create(NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..node }).wait()?;
+    let place = own_place(&own)?;
     loop {
         let (names, _) = client.children(path, false).wait()?;
-        let is_ahead = |name: &&String| sequence(name).is_some() && sequence(name) < sequence(&own);
+        let is_ahead = |name: &&String| sequence(name).is_some_and(|number| number < place);
         let Some(predecessor) = names.iter().filter(is_ahead).max_by_key(|name| sequence(name)) else {
             let fencing_token = client.stat(&own, false).wait()?.czxid;
             return Ok(Lock { client, fencing_token });

@@ -154,6 +154,15 @@ fn the_example_lock_has_one_holder_and_rising_tokens() {
 }
 
 #[test]
+fn the_example_lock_refuses_an_overflowed_number() {
+    assert_eq!(lock::own_place("/report/lock-2147483646"), Ok(2_147_483_646));
+    for number in [i32::MAX, i32::MIN, -1] {
+        let error = lock::own_place(&format!("/report/lock-{number:010}")).unwrap_err();
+        assert!(error.to_string().contains("has overflowed"), "{error}");
+    }
+}
+
+#[test]
 fn the_example_lock_waits_only_for_contenders_with_a_lower_number() {
     let (_server, options) = start();
     let holder = lock::acquire(&options, "/report").unwrap();
