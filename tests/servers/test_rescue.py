@@ -161,7 +161,8 @@ def test_the_past_survives_a_snapshot_on_every_member_and_the_others_fill_each_g
 
 def relay_unless_the_history_is_asked(caller, member):
     """Stands before the member's admin port for one connection. Returns whether it has passed everything on."""
-    with socket.create_connection(member.admin.split(":")) as port:
+    # A caller that leaves an answer unread resets the connection.
+    with socket.create_connection(member.admin.split(":")) as port, contextlib.suppress(ConnectionError):
         while data := (source := select.select([caller, port], [], [])[0][0]).recv(1 << 16):
             if data.startswith(b"GET /api/"):
                 return False
@@ -176,14 +177,34 @@ def relay_until_the_history_is_asked(listener, member):
                 return listener.close()
 
 
-def relay_after_one_failure(listener, member):
-    listener.accept()[0].close()
+# What a caller gets before its connection ends. `None`: the request stays unread, which resets the connection.
+FAILURES = {
+    "reset": None,
+    "closed": b"",
+    "truncated": b'HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 700\r\n\r\n{"ensemble":',
+    "bad gateway": b"HTTP/1.1 502 Bad Gateway\r\n\r\n",
+}
+
+
+def relay_after_one_failure(listener, member, answer):
+    with listener.accept()[0] as caller:
+        select.select([caller], [], [])
+        if answer is not None:
+            caller.recv(1 << 16)
+            caller.sendall(answer)
     while True:
         with listener.accept()[0] as caller:
             relay_unless_the_history_is_asked(caller, member)
 
 
-def test_a_member_that_failed_its_first_probe_still_names_the_others(operated):
+def admin_port_that_fails_once(member, failure):
+    listener = socket.create_server(("127.0.0.1", 0))
+    threading.Thread(target=relay_after_one_failure, args=[listener, member, FAILURES[failure]], daemon=True).start()
+    return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@pytest.mark.parametrize("failure", FAILURES)
+def test_a_member_that_failed_its_first_probe_still_names_the_others(operated, failure):
     desk, three = operated(3, start=False)
     three[1].settings += f"ringkeeper.consoleMembers=2={three[2].admin},3={three[3].admin}\n"
     three.__enter__()
@@ -191,9 +212,14 @@ def test_a_member_that_failed_its_first_probe_still_names_the_others(operated):
         created = client.create("/app")[1].czxid
     for member in three.members:
         wait_until_noted(member, created)
-    listener = socket.create_server(("127.0.0.1", 0))
-    threading.Thread(target=relay_after_one_failure, args=[listener, three[1]], daemon=True).start()
-    assert "create" in desk.run("history", "/app", "--admin", f"127.0.0.1:{listener.getsockname()[1]}")
+    assert "create" in desk.run("history", "/app", "--admin", admin_port_that_fails_once(three[1], failure))
+
+
+@pytest.mark.parametrize("failure", ["closed", "truncated", "bad gateway"])
+def test_a_backup_is_saved_after_one_broken_answer(operated, tmp_path, failure):
+    desk, one = operated()
+    desk.run("backup", "save", tmp_path / "backup", "--admin", admin_port_that_fails_once(one[1], failure), env=SUPER)
+    desk.run("backup", "verify", tmp_path / "backup")
 
 
 def test_an_undo_asks_the_others_when_its_member_dies(operated):

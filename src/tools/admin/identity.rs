@@ -92,9 +92,9 @@ pub struct Identity {
 impl Identity {
     pub fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
         let anonymous = Options { login: None, ..options.clone() };
-        let identity = match ask::get(&anonymous, admin, "/member") {
-            Ok(told) if told["ready"].is_boolean() => Ok(Identity::of(&told, options.tls.is_some())),
-            Ok(_) | Err(Error::Protocol(_)) => Identity::by_commands(&anonymous, admin),
+        let identity = match ask::get_if_served(&anonymous, admin, "/member") {
+            Ok(Some(told)) if told["ready"].is_boolean() => Ok(Identity::of(&told, options.tls.is_some())),
+            Ok(_) => Identity::by_commands(&anonymous, admin),
             Err(error) => Err(error),
         };
         let identity = identity.map_err(|error| error.to_string())?;

@@ -293,11 +293,11 @@ impl Members {
 
     fn ask(&self, address: &str) -> Result<Member, Error> {
         let get = |target| http::request(&self.options, address, "GET", target);
-        let (product, facts) = match get("/backup/source").map(serde_json::from_value) {
-            Ok(Ok(facts)) => (Product::Ours, facts),
-            Ok(Err(why)) => return Err(Error::Protocol(format!("the answer of {address} is not understood: {why}"))),
-            Err(Error::Protocol(_)) => by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?),
-            Err(error) => return Err(error),
+        let source = http::get_if_served(&self.options, address, "/backup/source")?;
+        let (product, facts) = match source.map(serde_json::from_value) {
+            Some(Ok(facts)) => (Product::Ours, facts),
+            Some(Err(why)) => return Err(Error::Protocol(format!("the answer of {address} is not understood: {why}"))),
+            None => by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?),
         };
         Ok(Member { address: address.to_owned(), product, facts, answered: Instant::now(), is_given: false })
     }
