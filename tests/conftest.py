@@ -67,10 +67,10 @@ def ensemble():
 
 @pytest.fixture
 def ringkeeper():
-    """Runs a subcommand, which must succeed, and returns its output."""
-    def run(*words):
+    """Runs a subcommand, which must exit with `code`, and returns its output."""
+    def run(*words, code=0):
         done = subprocess.run([servers.ringkeeper_binary(), *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-        assert done.returncode == 0, done.stdout
+        assert done.returncode == code, done.stdout
         return done.stdout
 
     return run

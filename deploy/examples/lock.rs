@@ -13,6 +13,7 @@ pub struct Lock {
 }
 
 /// A contender's place in the queue. Curator and `ringkeeper shell lock` put a prefix before `lock-`.
+/// Kazoo names its contenders differently, and cannot share this lock.
 fn sequence(name: &str) -> Option<u64> {
     name.rsplit_once("lock-")?.1.parse().ok()
 }

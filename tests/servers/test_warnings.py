@@ -87,6 +87,17 @@ def test_a_long_value_and_listing_warn_until_they_shrink(ensemble: Start, ringke
     await_alerts(server)
 
 
+def test_a_lock_is_refused_from_the_greatest_sequence_number_on(ensemble: Start, ringkeeper: Run, tmp_path: Path) -> None:
+    cluster = ensemble(1, start=False)
+    write_snapshot(tmp_path, {"/lock": (0, 2**31 - 2, 0)})
+    ringkeeper("import", tmp_path, "--data-dir", cluster[1].data)
+    lock = ["shell", "--server", with_consoles(cluster)[1].where, "lock", "/lock", "--", "echo", "granted"]
+    assert "granted" in ringkeeper(*lock)
+    for number in 2**31 - 1, -2**31:
+        said = ringkeeper(*lock, code=9)
+        assert "have overflowed" in said and "granted" not in said, number
+
+
 def test_imported_counters_warn_until_their_znodes_are_recreated(ensemble: Start, ringkeeper: Run, tmp_path: Path) -> None:
     cluster = ensemble(1, start=False)
     near = {"/state": (1_800_000_000, 0, 0), "/locks": (0, 2**31 - 1, 0), "/acl": (0, 0, 2_000_000_000)}

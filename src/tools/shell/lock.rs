@@ -98,6 +98,11 @@ fn queue(mut names: Vec<String>) -> Vec<String> {
     names
 }
 
+/// Such a sequence number does not show who came first. Apache gives the greatest one to every later child.
+fn has_overflowed(number: &str) -> bool {
+    number.starts_with('-') || number.parse() == Ok(i32::MAX)
+}
+
 /// A contender has a session of its own, whose end takes it out of the queue.
 struct Contender<'a> {
     client: Client,
@@ -171,7 +176,7 @@ impl<'a> Contender<'a> {
         batch::make_parents(&self.client, &path)?;
         let node = NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..NewNode::new(&path, id.as_bytes()) };
         match self.client.create(node).found().at(self.parent)? {
-            Some(created) if created.starts_with(&format!("{path}-")) => Err(Kind::Other
+            Some(created) if created.strip_prefix(&path).is_some_and(has_overflowed) => Err(Kind::Other
                 .because(format!("the numbers of {} have overflowed; delete it while nobody holds it", self.parent))),
             Some(_) => Ok(()),
             // Curator's parents are containers, which go away by themselves. A missing chroot stays missing.
