@@ -41,29 +41,7 @@ pub fn request_as(
     method: &str,
     target: &str,
 ) -> Result<Value, Error> {
-    with_scheme(login, options, server, |options, address| {
-        let (status, body) = exchange(login, options, address, method, target)?;
-        body_or_refusal(status, body, address, target)
-    })
-}
-
-/// As [`request`], for a route that Apache and earlier releases lack. `None`: the server has answered that it lacks the
-/// route. A broken answer or a busy server says nothing about the route: it gets one retry, and is then an error.
-#[doc(hidden)]
-pub fn get_if_served(options: &Options, server: &str, target: &str) -> Result<Option<Value>, Error> {
-    let login = digest_login(options);
-    let attempt = |options: &Options, address: &PeerAddress| {
-        let (status, body) = exchange(login.as_deref(), options, address, "GET", target)?;
-        let is_transient = matches!(status, 408 | 429 | 500..);
-        match body_or_refusal(status, body, address, target) {
-            Err(Error::Protocol(_)) if !is_transient => Ok(None),
-            answer => answer.map(Some),
-        }
-    };
-    with_scheme(login.as_deref(), options, server, |options, address| match attempt(options, address) {
-        Err(Error::Protocol(_)) => attempt(options, address),
-        answer => answer,
-    })
+    with_scheme(login, options, server, |options, address| exchange(login, options, address, method, target))
 }
 
 /// Runs `attempt` with the address in `server`, and with TLS or without.
@@ -112,14 +90,13 @@ fn claim<'a>(login: Option<&'a str>, options: &Options) -> Result<&'a str, Error
     Ok(claim)
 }
 
-/// The status and the body of a whole answer. A body that is not JSON is null.
 fn exchange(
     login: Option<&str>,
     options: &Options,
     address: &PeerAddress,
     method: &str,
     target: &str,
-) -> Result<(u16, Value), Error> {
+) -> Result<Value, Error> {
     let failed = |error: io::Error| match error.kind() {
         ErrorKind::InvalidData => {
             Error::Protocol(match options.tls.is_none().then(|| Protocol::at(options, address)) {
@@ -133,21 +110,15 @@ fn exchange(
     let mut transfer = Transfer::begin(login, options, address, (method, target), 0, options.connect_timeout)?;
     transfer.link.deadline = Some(Instant::now() + options.connect_timeout);
     let head = transfer.head().map_err(failed)?;
-    let mut body = Vec::new();
-    transfer.take(dial::ANSWER_BYTES_MAX as u64).read_to_end(&mut body).map_err(failed)?;
     let is_json = head.header("content-type").is_some_and(|kind| kind.starts_with("application/json"));
-    match serde_json::from_str(&String::from_utf8_lossy(&body)) {
-        Err(error) if head.status == 200 && is_json && error.is_eof() => {
-            Err(Error::Protocol(format!("the answer of {address} to {target} is incomplete")))
-        }
-        body => Ok((head.status, body.unwrap_or_default())),
-    }
-}
-
-fn body_or_refusal(status: u16, body: Value, address: &PeerAddress, target: &str) -> Result<Value, Error> {
+    let (status, mut body) = (head.status, Vec::new());
+    transfer.take(dial::ANSWER_BYTES_MAX as u64).read_to_end(&mut body).map_err(failed)?;
+    let body: Value = serde_json::from_str(&String::from_utf8_lossy(&body)).unwrap_or_default();
     let why = match body["error"].as_str().or(body["reason"].as_str()) {
         _ if (200..300).contains(&status) && !body.is_null() => return Ok(body),
         Some(why) => format!("{address}: {why}"),
+        None if matches!(status, 408 | 429 | 500..) => format!("{address} answers {target} with status {status}"),
+        None if status == 200 && is_json => format!("the answer of {address} to {target} is incomplete"),
         None => format!("{address} does not serve {target} (status {status:03}); {NEEDS_RINGKEEPER}"),
     };
     Err(if matches!(status, 401 | 403) { Error::Login(why) } else { Error::Protocol(why) })
@@ -160,8 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// The address of a server that answers one request.
-    fn serve_once(response: &str) -> String {
+    fn answered_with(response: &str) -> Result<Value, Error> {
         let (listener, response) = (TcpListener::bind("127.0.0.1:0").unwrap(), response.to_owned());
         let address = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
@@ -169,31 +139,7 @@ mod tests {
             BufReader::new(&socket).lines().find(|line| line.as_ref().unwrap().is_empty());
             socket.write_all(response.as_bytes())
         });
-        address
-    }
-
-    fn answered_with(response: &str) -> Result<Value, Error> {
-        let address = serve_once(response);
         request(&Options::new(&address).unwrap(), &address, "GET", "/")
-    }
-
-    #[test]
-    fn only_a_whole_and_final_answer_shows_that_a_route_is_missing() {
-        let ask = |response: &str| {
-            let address = serve_once(response);
-            get_if_served(&Options::new(&address).unwrap(), &address, "/")
-        };
-        assert_eq!(ask("HTTP/1.1 200\r\n\r\n7"), Ok(Some(7.into())));
-        for missing in ["404\r\n\r\n<html>", "404\r\n\r\n{\"error\":\"no such path\"}", "302\r\n\r\n", "200\r\n\r\n"] {
-            assert_eq!(ask(&format!("HTTP/1.1 {missing}")), Ok(None), "{missing:?}");
-        }
-        for status in [401, 403, 408, 429, 502, 503] {
-            assert!(ask(&format!("HTTP/1.1 {status}\r\n\r\n")).is_err(), "{status}");
-        }
-        let whole = "HTTP/1.1 200\r\nContent-Type: application/json\r\nContent-Length: 8\r\n\r\n{\"id\":1}";
-        for length in 0..whole.len() {
-            assert!(ask(&whole[..length]).is_err(), "{:?}", &whole[..length]);
-        }
     }
 
     #[test]
@@ -207,6 +153,19 @@ mod tests {
             assert_eq!(answered_with(response), Ok(7.into()), "{response:?}");
         }
         assert!(matches!(answered_with("HTTP/1.1 403\r\n\r\n"), Err(Error::Login(_))));
+    }
+
+    #[test]
+    fn a_broken_answer_does_not_say_that_the_route_is_missing() {
+        let is_missing = |response: &str| answered_with(response).unwrap_err().to_string().ends_with(NEEDS_RINGKEEPER);
+        assert!(is_missing("HTTP/1.1 404\r\n\r\n<html>"));
+        for status in [408, 429, 502, 503] {
+            assert!(!is_missing(&format!("HTTP/1.1 {status}\r\n\r\n")), "{status}");
+        }
+        let whole = "HTTP/1.1 200\r\nContent-Type: application/json\r\nContent-Length: 8\r\n\r\n{\"id\":1}";
+        for length in 0..whole.len() {
+            assert!(!is_missing(&whole[..length]), "{:?}", &whole[..length]);
+        }
     }
 
     #[test]

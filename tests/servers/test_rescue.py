@@ -216,10 +216,11 @@ def test_a_member_that_failed_its_first_probe_still_names_the_others(operated, f
 
 
 @pytest.mark.parametrize("failure", ["closed", "truncated", "bad gateway"])
-def test_a_backup_is_saved_after_one_broken_answer(operated, tmp_path, failure):
+def test_a_continuous_backup_begins_after_one_broken_answer(operated, tmp_path, failure):
     desk, one = operated()
-    desk.run("backup", "save", tmp_path / "backup", "--admin", admin_port_that_fails_once(one[1], failure), env=SUPER)
-    desk.run("backup", "verify", tmp_path / "backup")
+    with following(desk, tmp_path / "backup", "--admin", admin_port_that_fails_once(one[1], failure)):
+        desk.run("shell", "create", "/app")
+        wait_until_saved(desk, tmp_path / "backup", "/app")
 
 
 def test_an_undo_asks_the_others_when_its_member_dies(operated):

@@ -10,6 +10,7 @@ use ringkeeper_wire::base::{PeerAddress, ServerId};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
+use super::route_or_commands;
 use crate::status::ask;
 
 const APACHES_MAXBUFFER: u64 = 0xfffff;
@@ -92,11 +93,11 @@ pub struct Identity {
 impl Identity {
     pub fn ask(options: &Options, admin: &AdminAddress) -> Result<Identity, String> {
         let anonymous = Options { login: None, ..options.clone() };
-        let identity = match ask::get_if_served(&anonymous, admin, "/member") {
-            Ok(Some(told)) if told["ready"].is_boolean() => Ok(Identity::of(&told, options.tls.is_some())),
-            Ok(_) => Identity::by_commands(&anonymous, admin),
-            Err(error) => Err(error),
+        let route = || match ask::get(&anonymous, admin, "/member")? {
+            told if told["ready"].is_boolean() => Ok(Identity::of(&told, options.tls.is_some())),
+            _ => Err(Error::Protocol(format!("{admin} does not serve /member"))),
         };
+        let identity = route_or_commands(route, || Identity::by_commands(&anonymous, admin));
         let identity = identity.map_err(|error| error.to_string())?;
         Ok(Identity { list: identity.list.map(|list| seen_from(list, &admin.at.host)), ..identity })
     }

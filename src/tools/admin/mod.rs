@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub use identity::{AdminAddress, Identity, seen_from};
 use ringkeeper_client::roll::at_once;
-use ringkeeper_client::{Options, http};
+use ringkeeper_client::{Error, Options, http};
 use ringkeeper_wire::base::PeerAddress;
 pub use same_ensemble::{check_same_ensemble, check_without_session};
 
@@ -19,6 +19,23 @@ const LOCAL_PATIENCE: Duration = Duration::from_secs(1);
 /// For asking who somebody is: without the password, and without a long wait.
 pub fn probing(options: &Options) -> Options {
     Options { login: None, connect_timeout: options.connect_timeout.min(PATIENCE), ..options.clone() }
+}
+
+/// Asks a route that Apache, an earlier release or a proxy may lack, or else the commands of any AdminServer.
+///
+/// A broken answer can look like a missing route. So the route is asked again once the commands show that the port works.
+pub(crate) fn route_or_commands<T>(
+    route: impl Fn() -> Result<T, Error>,
+    commands: impl FnOnce() -> Result<T, Error>,
+) -> Result<T, Error> {
+    let fallback = match route() {
+        Err(Error::Protocol(_)) => commands()?,
+        answer => return answer,
+    };
+    match route() {
+        Err(Error::Protocol(_) | Error::Unreachable(_)) => Ok(fallback),
+        answer => answer,
+    }
 }
 
 /// Members that share a machine cannot all use port 8080. By convention, client port 218N has admin port 808N there.
@@ -120,5 +137,16 @@ impl AdminPorts {
         found.sort_by_key(|(_, it)| (it.unready.is_some(), it.id));
         found.dedup_by_key(|(_, it)| it.id);
         found.into_iter().map(|(address, _)| address).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As behind a proxy that passes only the commands on.
+    #[test]
+    fn the_commands_serve_while_the_route_keeps_failing() {
+        assert_eq!(route_or_commands(|| Err(Error::Protocol("status 502".to_owned())), || Ok(7)), Ok(7));
     }
 }

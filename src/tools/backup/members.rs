@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::code;
-use crate::admin::{AdminAddress, AdminPorts, check_without_session};
+use crate::admin::{AdminAddress, AdminPorts, check_without_session, route_or_commands};
 
 /// How long a learner may take to get what the newest member had.
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -293,12 +293,10 @@ impl Members {
 
     fn ask(&self, address: &str) -> Result<Member, Error> {
         let get = |target| http::request(&self.options, address, "GET", target);
-        let source = http::get_if_served(&self.options, address, "/backup/source")?;
-        let (product, facts) = match source.map(serde_json::from_value) {
-            Some(Ok(facts)) => (Product::Ours, facts),
-            Some(Err(why)) => return Err(Error::Protocol(format!("the answer of {address} is not understood: {why}"))),
-            None => by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?),
-        };
+        let route = || Ok(serde_json::from_value(get("/backup/source")?).map(|facts| (Product::Ours, facts)));
+        let commands = || Ok(Ok(by_commands(&get("/commands/server_stats")?, &get("/commands/configuration")?)));
+        let (product, facts) = route_or_commands(route, commands)?
+            .map_err(|why| Error::Protocol(format!("the answer of {address} is not understood: {why}")))?;
         Ok(Member { address: address.to_owned(), product, facts, answered: Instant::now(), is_given: false })
     }
 }

@@ -89,12 +89,6 @@ pub fn get(options: &Options, admin: &AdminAddress, target: &'static str) -> Res
     }
 }
 
-/// As [`http::get_if_served`].
-pub fn get_if_served(options: &Options, admin: &AdminAddress, target: &'static str) -> Result<Option<Value>, Error> {
-    let name = admin.to_string();
-    in_time(options, &admin.at, move |options, _| http::get_if_served(options, &name, target))
-}
-
 /// Whether both are names of one port.
 pub fn is_same(options: &Options, one: &PeerAddress, other: &PeerAddress) -> bool {
     let resolved = |at| {
