@@ -4,12 +4,12 @@ import os
 import subprocess
 from pathlib import Path
 
-LAST = "0.4.0"
-COMMITS = {"0.3.0": "44b2b6b1", "0.4.0": "4bc5d2c0"}
+LAST = "0.5.0"
+COMMITS = {"0.3.0": "44b2b6b1", "0.4.0": "4bc5d2c0", "0.5.0": "b580ffb4"}
 
 
 def variable(version):
-    """RINGKEEPER_OLD_BIN names the binary of the last release, and RINGKEEPER_0_3_BIN that of 0.3.0."""
+    """RINGKEEPER_OLD_BIN names the binary of the last release, RINGKEEPER_0_4_BIN that of 0.4.0, and so on."""
     return "RINGKEEPER_OLD_BIN" if version == LAST else f"RINGKEEPER_{'_'.join(version.split('.')[:2])}_BIN"
 
 

@@ -2,7 +2,7 @@
 
     python3 tests/soak/rehearsal [--seed N]
 
-It takes the binary from RINGKEEPER_BIN, and builds a release from git unless RINGKEEPER_OLD_BIN (0.4.0) or RINGKEEPER_0_3_BIN names it.
+It takes the binary from RINGKEEPER_BIN, and builds a release from git unless its variable names it: see tests/install/released.py.
 The seed fixes the first server, the order of events and their victims, but not the timing. A failed run keeps its logs.
 """
 
