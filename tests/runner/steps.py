@@ -88,7 +88,8 @@ STEPS = [
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*PYTEST, f"{RUNNER_TESTS}::Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"], wants=["lint_workflows"]),
 
-    pytest("servers", DEFAULT, "tests/servers -m 'not system'", "debian jars39"),
+    pytest("servers", DEFAULT, "tests/servers -m 'not system' --ignore-glob '*/test_watch_*.py'", "debian jars39"),
+    pytest("watch-order", DEFAULT, "tests/servers/test_watch_checker.py tests/servers/test_watch_order.py", ""),
     # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
     Step("clippy", BOTH, [cargo.command("clippy", "--all-targets", "--", "-D", "warnings"),
@@ -129,6 +130,8 @@ STEPS += [
            environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
       for name, test in [("cluster", "cluster_simulation"), ("simulation", "simulation"), ("elections", "election_simulation")]),
     replace(ensemble("faults-long", NIGHTLY, f"faults --seconds 300 --seed {NEW_SEED}", "system"), on_lto=True),
+    replace(pytest("watch-order-long", NIGHTLY, "tests/servers/test_watch_order.py", ""), on_lto=True,
+            environment={"RINGKEEPER_WATCH_ROUNDS": "8", "RINGKEEPER_WATCH_SEED": NEW_SEED}),
     *(replace(step, name=f"{step.name}-lto", sizes=[NIGHTLY], on_lto=True)
       for step in STEPS if SYSTEM in step.sizes and step.needs_server and step.name != "faults"),
     Step("models-long", [NIGHTLY], [cargo.command("test", "--lib", "sessions::models", "--", "--nocapture")],
