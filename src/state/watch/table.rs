@@ -81,6 +81,9 @@ struct PathEntry {
     path: Box<str>,
     /// The first one is not in the index of edges: most paths have no other.
     edges: SmallVec<[u32; 2]>,
+    /// At least the modes that these edges have. A change that triggers none of them visits no edge. Each visit of all
+    /// edges makes this exact again.
+    modes: u8,
 }
 
 #[derive(Debug, Default)]
@@ -177,6 +180,7 @@ impl WatchTable {
         // So clients that come and go cannot leave edges behind faster than they are removed.
         self.sweep(1);
         let path = self.path_entry(path);
+        self.paths[path as usize].modes |= modes;
         let edge = self.edge_between(path, watcher);
         self.set_modes(edge, self.edges[edge as usize].modes | modes);
     }
@@ -196,7 +200,7 @@ impl WatchTable {
         self.take(path, DATA_TABLE, hit);
         let mut up = if self.counts.recursive > 0 { path::parent(path) } else { None };
         while let Some(ancestor) = up {
-            self.take_recursive(ancestor, hit);
+            self.take(ancestor, DATA_RECURSIVE, hit);
             up = path::parent(ancestor);
         }
         let data_matches = hit.len() - start;
@@ -389,7 +393,7 @@ impl WatchTable {
         if let Some(at) = self.find_path(path) {
             return at;
         }
-        let entry = PathEntry { path: path.into(), edges: SmallVec::new() };
+        let entry = PathEntry { path: path.into(), edges: SmallVec::new(), modes: 0 };
         let at = match self.free_paths.pop() {
             Some(at) => {
                 self.paths[at as usize] = entry;
@@ -436,15 +440,23 @@ impl WatchTable {
         at
     }
 
-    /// Triggers the watches on exactly this path that have a mode of `table`. Removes those that trigger once.
-    fn take(&mut self, path: &str, table: u8, hit: &mut Vec<Watcher>) {
+    /// The place of `path`, unless it is known to have no watch with one of these modes.
+    fn find_watched(&self, path: &str, modes: u8) -> Option<u32> {
+        self.find_path(path).filter(|at| self.paths[*at as usize].modes & modes != 0)
+    }
+
+    /// Triggers the watches on exactly this path that have one of the `triggered` modes. Removes those that trigger once.
+    fn take(&mut self, path: &str, triggered: u8, hit: &mut Vec<Watcher>) {
         const ONCE: u8 = DATA | CHILD;
-        let Some(path) = self.find_path(path) else { return };
+        let Some(path) = self.find_watched(path, triggered) else { return };
+        let mut modes_left = 0;
         // From the last to the first, because the last edge takes the place of a removed one.
         for i in (0..self.paths[path as usize].edges.len()).rev() {
             let at = self.paths[path as usize].edges[i];
             let Edge { watcher, modes, .. } = self.edges[at as usize];
-            if !self.has(at, table) {
+            let kept = modes & !(triggered & ONCE);
+            modes_left |= kept;
+            if !self.has(at, triggered) {
                 continue;
             }
             let entry = &mut self.watchers[watcher as usize];
@@ -452,24 +464,15 @@ impl WatchTable {
                 entry.hit_by = self.trigger;
                 hit.push(watcher);
             }
-            self.set_modes(at, modes & !(table & ONCE));
-        }
-    }
-
-    fn take_recursive(&mut self, path: &str, hit: &mut Vec<Watcher>) {
-        let Some(path) = self.find_path(path) else { return };
-        for edge in &self.paths[path as usize].edges {
-            let (watcher, is_recursive) = (self.edges[*edge as usize].watcher, self.has(*edge, DATA_RECURSIVE));
-            let entry = &mut self.watchers[watcher as usize];
-            if is_recursive && entry.hit_by != self.trigger {
-                entry.hit_by = self.trigger;
-                hit.push(watcher);
+            if kept != modes {
+                self.set_modes(at, kept);
             }
         }
+        self.paths[path as usize].modes = modes_left;
     }
 
     fn count_matches(&self, path: &str, table: u8) -> usize {
-        let Some(path) = self.find_path(path) else { return 0 };
+        let Some(path) = self.find_watched(path, table) else { return 0 };
         self.paths[path as usize].edges.iter().filter(|edge| self.has(**edge, table)).count()
     }
 
@@ -559,5 +562,36 @@ impl SplitIndex {
         if let Ok(entry) = self.0[part(hash)].find_entry(hash, |other| *other == place) {
             entry.remove();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_visits_no_path_whose_watches_it_cannot_trigger() {
+        let (mut table, mut hit) = (WatchTable::new(HashSecret::default()), Vec::new());
+        let visits = |table: &WatchTable| {
+            [DATA_TABLE, DATA_RECURSIVE, CHILD_TABLE].map(|it| table.find_watched("/a", it).is_some())
+        };
+        (0..100).for_each(|watcher| table.arm(watcher, "/a", Mode::Child));
+        assert_eq!(visits(&table), [false, false, true]);
+
+        table.arm(0, "/a", Mode::Data);
+        assert_eq!(visits(&table), [true, false, true]);
+        table.fire(EventKind::NodeDataChanged, "/a", &mut hit);
+        assert_eq!((visits(&table), &hit[..]), ([false, false, true], &[0][..]));
+
+        // A watch that was removed costs one more visit.
+        table.arm(100, "/elsewhere", Mode::Recursive);
+        table.arm(1, "/a", Mode::Recursive);
+        table.disarm(1, "/a", WatcherKind::Recursive);
+        table.fire(EventKind::NodeDataChanged, "/a/b", &mut hit);
+        assert_eq!((visits(&table), hit.len()), ([false, false, true], 1));
+
+        table.arm(0, "/a", Mode::Data);
+        table.fire(EventKind::NodeChildrenChanged, "/a", &mut hit);
+        assert_eq!((visits(&table), hit.len()), ([true, false, false], 101));
     }
 }
