@@ -42,12 +42,16 @@ impl Source<'_> {
         Ok(Spared { snapshots: all[from..].iter().map(|candidate| candidate.zxid).collect(), seen })
     }
 
-    /// Indexes the newest closed segment that has no index and at least `bytes_min` bytes, and is older than `below`.
-    /// Returns it.
-    pub fn index_one(&self, bytes_min: u64, below: SegmentId) -> Result<Option<SegmentId>, Error> {
+    /// Indexes the newest closed segment that has no index and at least `bytes_min` bytes, and that `is_wanted`. Returns
+    /// it.
+    pub fn index_one(
+        &self,
+        bytes_min: u64,
+        mut is_wanted: impl FnMut(SegmentId) -> bool,
+    ) -> Result<Option<SegmentId>, Error> {
         let timeline = Timeline::survey(self)?;
         let closed = &timeline.segments[..timeline.segments.len().saturating_sub(1)];
-        let due = closed.iter().rposition(|it| it.index.get().is_none() && it.bytes >= bytes_min && it.id < below);
+        let due = closed.iter().rposition(|it| it.index.get().is_none() && it.bytes >= bytes_min && is_wanted(it.id));
         due.map(|at| timeline.index(at).map(|_| closed[at].id)).transpose()
     }
 

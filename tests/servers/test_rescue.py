@@ -371,9 +371,11 @@ def test_the_purge_ends_its_warning_and_keeps_the_history_and_makes_room_for_a_r
     desk, one = operated(start=False, settings="snapCount=40\n")
     with small_disk(server := one[1], 400):
         with one.__enter__()[1].connect(40_000) as client:
-            write_until(client, lambda: metric(server, "ringkeeper_disk_low"))
+            # The backup does not fit, but the server has not begun to purge by itself.
+            write_until(client, lambda: shutil.disk_usage(server.data).free < 120 << 20)
+            assert not metric(server, "ringkeeper_disk_purges")
         desk.run("backup", "restore", tmp_path / "backup", "--yes")
-        assert children(server, "/queue") == 100_000
+        assert children(server, "/queue") == 100_000 and metric(server, "ringkeeper_disk_purges")
 
 
 @pytest.mark.system

@@ -174,6 +174,12 @@ impl Replica {
         self.core.disk().write_next(now, boot);
     }
 
+    /// Whether free disk space is below the warning threshold. The driver should then read snapshots back quickly.
+    #[doc(hidden)]
+    pub fn is_low_on_space(&self) -> bool {
+        !self.core.storage.snapshots.space.is_ample()
+    }
+
     pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {
             None => {

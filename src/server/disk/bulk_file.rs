@@ -12,6 +12,7 @@ use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Instant;
 
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile};
@@ -25,15 +26,13 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::bulk::Lane;
 use super::journal_file::{Block, refuses_direct_io};
+use super::read_throttle::{READ_BYTES, ReadThrottle};
 
 /// A stream is written when it has so many bytes. A write of the journal may have to wait for them.
 const WRITE_BYTES: usize = 1 << 20;
 
 /// A buffered file is synced each time after this many bytes. One large sync at the end would delay the journal.
 const SYNC_BYTES: usize = 4 << 20;
-
-/// One read is under way at a time, so a short one would spend most of its time waiting.
-const READ_BYTES: usize = 1 << 20;
 
 /// More than a step of packing or of a check reads, unless one record is longer than a batch.
 const AHEAD_BYTES: u64 = BATCH_BYTES_MAX as u64 + (1 << 20);
@@ -301,8 +300,9 @@ impl ReadAhead {
         (self.start + (self.pieces.len() * READ_BYTES) as u64).min(self.length)
     }
 
-    /// Forgets what is before `offset`, and reads what follows it. Other tasks run meanwhile.
-    pub async fn advance(&mut self, offset: u64) -> io::Result<()> {
+    /// Forgets what is before `offset`, and reads what follows it. Other tasks run meanwhile. Without a `throttle`, it
+    /// reads as fast as the disk can.
+    pub async fn advance(&mut self, offset: u64, throttle: Option<&ReadThrottle>) -> io::Result<()> {
         while self.start + READ_BYTES as u64 <= offset {
             self.pieces.pop_front();
             self.start += READ_BYTES as u64;
@@ -312,7 +312,14 @@ impl ReadAhead {
         }
         while self.end() < self.length.min(offset + AHEAD_BYTES) {
             let length = (self.length - self.end()).min(READ_BYTES as u64);
+            if let Some(rest) = throttle.and_then(|it| it.rest(Instant::now())) {
+                self.file.lane.sleep(rest).await;
+            }
+            let began = Instant::now();
             let piece = self.file.read_at(self.end(), length as usize).await?;
+            if let Some(throttle) = throttle {
+                throttle.on_read(began, Instant::now());
+            }
             self.pieces.push_back(piece);
         }
         Ok(())
@@ -426,7 +433,7 @@ mod tests {
             fs::remove_file(&path).unwrap();
             let (mut file, mut read) = (ReadAhead::new(&lane, opened, bytes.len() as u64).await, Vec::new());
             for offset in [0, 1, 300_000, 7_000_000, 12_999_999, 13_000_001] {
-                file.advance(offset as u64).await.unwrap();
+                file.advance(offset as u64, Some(&ReadThrottle::default())).await.unwrap();
                 for (from, length) in [(offset, 1), (offset, 700_000), (offset, 6_000_000), (offset / 2, 10)] {
                     file.read_at(from as u64, length, &mut read).unwrap();
                     assert!(read == bytes[from..bytes.len().min(from + length)], "{length} bytes at {from}");

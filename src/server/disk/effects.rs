@@ -18,6 +18,7 @@ use super::files::DataDirs;
 use super::journal_thread::JournalThread;
 use super::loss_monitor::OpenSegment;
 use super::notes::NoteWriter;
+use super::read_throttle::ReadThrottle;
 use super::spare::Spare;
 use super::write_throttle::JournalActivity;
 use super::{packer, snapshot_check};
@@ -33,6 +34,7 @@ pub struct DiskSettings {
     /// A journal write that takes longer causes a warning (`fsync.warningthresholdms`).
     pub slow_write: Duration,
     pub open_segment: Arc<OpenSegment>,
+    pub read_throttle: Arc<ReadThrottle>,
     /// `ringkeeper.packJournal`.
     pub packs: bool,
     /// `None`: the journal's thread has the CPUs of the thread that starts it.
@@ -70,7 +72,10 @@ impl DiskPort {
     /// Errors: a thread could not be started.
     pub fn start(settings: DiskSettings, bulk: &mut Bulk, executor: &Arc<Wake>) -> io::Result<DiskPort> {
         let (activity, spare): (Arc<JournalActivity>, Arc<Spare>) = Default::default();
-        let packer = settings.packs.then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), spare.clone()));
+        let reads = &settings.read_throttle;
+        let packer = settings
+            .packs
+            .then(|| packer::add(bulk, settings.dirs.clone(), activity.clone(), spare.clone(), reads.clone()));
         let journal = JournalThread::start(settings.clone(), activity.clone(), packer, executor.clone())?;
         let dirs = settings.dirs.clone();
         let room = Arc::new(News::new(executor.clone()));
@@ -81,7 +86,7 @@ impl DiskPort {
             note_writer: NoteWriter::start(settings.clone(), executor.clone())?,
             background: background::add(bulk, settings.clone(), activity, spare, room.clone(), executor.clone()),
             room,
-            checks: snapshot_check::add(bulk, settings.dirs, executor.clone()),
+            checks: snapshot_check::add(bulk, settings.dirs, settings.read_throttle, executor.clone()),
             journal,
             open_segment: settings.open_segment,
             handed_over: 0,
@@ -191,6 +196,7 @@ mod tests {
             force_sync: true,
             slow_write: Duration::from_secs(60),
             open_segment: Arc::default(),
+            read_throttle: Arc::default(),
             packs: false,
         };
         let mut bulk = Bulk::default();

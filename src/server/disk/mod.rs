@@ -12,7 +12,7 @@
 //! | `snapshot_check.rs` | task `snapshot-check` | reads a new snapshot back |
 //! | `packer.rs`, `segment_file.rs` | task `journal-packer` | packs closed segments; reads and unpacks them |
 //! | `spare.rs` | | keeps the file that packing frees for the next segment |
-//! | `write_throttle.rs` | | makes bulk writes give way to the journal |
+//! | `read_throttle.rs`, `write_throttle.rs` | | make background reads and bulk writes give way to the journal |
 //! | `stretches.rs` | task `journal-reader` | reads the journal for learners |
 //! | `epochs.rs`, `dynamic_config.rs` | `epochs` | a member's epochs, lists of servers and key |
 //! | `notes.rs`, `identity.rs` | `note_writer` | the files `has-journal` and `identity` |
@@ -40,7 +40,8 @@ pub mod journal_thread;
 pub mod loss_monitor;
 mod new_segment;
 pub mod notes;
-mod packer;
+pub mod packer;
+pub mod read_throttle;
 pub mod room;
 pub mod segment_file;
 pub mod set_aside;

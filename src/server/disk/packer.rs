@@ -24,6 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender,
 use super::bulk::{Bulk, Job, Lane};
 use super::bulk_file::{NewFile, ReadAhead};
 use super::files::DataDirs;
+use super::read_throttle::{ReadThrottle, ThrottledFile};
 use super::spare::Spare;
 use super::write_throttle::{JournalActivity, WriteThrottle};
 
@@ -47,9 +48,10 @@ pub fn add(
     dirs: DataDirs,
     activity: Arc<JournalActivity>,
     spare: Arc<Spare>,
+    read_throttle: Arc<ReadThrottle>,
 ) -> UnboundedSender<SegmentId> {
     let (sender, written) = unbounded_channel();
-    let files = Files { dirs, spare, journal: sender.downgrade() };
+    let files = Files { dirs, spare, read_throttle, journal: sender.downgrade() };
     bulk.add(Job::Packing, async move |lane| Packer::new(lane, files, activity, written).run().await);
     sender
 }
@@ -159,8 +161,8 @@ impl Packer {
         segment: SegmentId,
         packed: impl Future<Output = io::Result<NewFile>>,
     ) -> io::Result<PackOutcome> {
-        let files = self.files.clone();
-        let (packing, original, before) = match self.lane.unblock(move || files.open(segment)).await? {
+        let dirs = self.files.dirs.clone();
+        let (packing, original, before) = match self.lane.unblock(move || begin(&dirs, segment)).await? {
             Ok(opened) => opened,
             Err(outcome) => return Ok(outcome),
         };
@@ -195,7 +197,7 @@ impl Packer {
             if !self.take_closed().await {
                 return Ok(Err(PackOutcome::Skipped));
             }
-            if let Err(error) = original.advance(packing.offset()).await {
+            if let Err(error) = original.advance(packing.offset(), Some(&self.files.read_throttle)).await {
                 return damaged(&error);
             }
             match packing.pack_frame(original, &mut frame) {
@@ -211,38 +213,44 @@ impl Packer {
     }
 }
 
+/// Whether the packer is replacing this closed segment, or is going to. The call blocks.
+pub fn is_to_be_packed(dirs: &DataDirs, segment: SegmentId) -> bool {
+    matches!(begin(dirs, segment), Ok(Ok(_)))
+}
+
+/// Begins to pack a segment, or tells why it is left as it is.
+fn begin(dirs: &DataDirs, segment: SegmentId) -> io::Result<Result<(Packing, File, Metadata), PackOutcome>> {
+    let original = File::open(dirs.segment_path(segment))?;
+    let before = original.metadata()?;
+    if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
+        return Ok(Err(PackOutcome::Skipped));
+    }
+    let (mut front, mut next_front) = (Vec::new(), Vec::new());
+    CachedFile(&original).read_at(0, limits::BLOCK_BYTES, &mut front)?;
+    match dirs.read_segment_at(SegmentId(segment.0 + 1), 0, limits::BLOCK_BYTES, &mut next_front) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
+            return Ok(Err(PackOutcome::Skipped));
+        }
+        read => read?,
+    }
+    Ok(match Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it) {
+        None => Err(PackOutcome::Skipped),
+        Some(_) if before.nlink() > 1 => Err(PackOutcome::Linked),
+        Some(packing) => Ok((packing, original, before)),
+    })
+}
+
 /// The steps that block.
 #[derive(Clone)]
 struct Files {
     dirs: DataDirs,
     spare: Arc<Spare>,
+    read_throttle: Arc<ReadThrottle>,
     /// Has no sender once the journal has ended.
     journal: WeakUnboundedSender<SegmentId>,
 }
 
 impl Files {
-    /// Begins to pack a segment, or tells why it is left as it is.
-    fn open(&self, segment: SegmentId) -> io::Result<Result<(Packing, File, Metadata), PackOutcome>> {
-        let original = File::open(self.dirs.segment_path(segment))?;
-        let before = original.metadata()?;
-        if !before.len().is_multiple_of(limits::BLOCK_BYTES as u64) {
-            return Ok(Err(PackOutcome::Skipped));
-        }
-        let (mut front, mut next_front) = (Vec::new(), Vec::new());
-        CachedFile(&original).read_at(0, limits::BLOCK_BYTES, &mut front)?;
-        match self.dirs.read_segment_at(SegmentId(segment.0 + 1), 0, limits::BLOCK_BYTES, &mut next_front) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {
-                return Ok(Err(PackOutcome::Skipped));
-            }
-            read => read?,
-        }
-        Ok(match Packing::begin(segment, before.len(), &front, &next_front).filter(Packing::is_worth_it) {
-            None => Err(PackOutcome::Skipped),
-            Some(_) if before.nlink() > 1 => Err(PackOutcome::Linked),
-            Some(packing) => Ok((packing, original, before)),
-        })
-    }
-
     /// Completes the packed file, reads it back, and gives it the name of the file that was `before`.
     fn publish(&self, segment: SegmentId, before: &Metadata, front: &[u8], draft: Draft) -> io::Result<PackOutcome> {
         let (path, packed) = (self.dirs.segment_path(segment), draft.file());
@@ -252,7 +260,7 @@ impl Files {
         packed.sync_all()?;
         // To read it from the page cache would prove nothing.
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
-        Packed::open(segment, &CachedFile(packed))?
+        Packed::open(segment, &ThrottledFile::new(packed, &self.read_throttle, None))?
             .ok_or_else(|| io::Error::other("it does not read back"))?
             .check()?;
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
@@ -312,7 +320,12 @@ mod tests {
             }
             written.files.iter().for_each(|(segment, bytes)| fs::write(dirs.segment_path(*segment), bytes).unwrap());
             let (sender, receiver) = unbounded_channel();
-            let files = Files { dirs: dirs.clone(), spare: Arc::default(), journal: sender.downgrade() };
+            let files = Files {
+                dirs: dirs.clone(),
+                spare: Arc::default(),
+                read_throttle: Arc::default(),
+                journal: sender.downgrade(),
+            };
             let packer = Packer::new(lane, files, Arc::default(), receiver);
             Rig { packer, dirs, written, sender: Some(sender), _root: root }
         }
@@ -348,6 +361,7 @@ mod tests {
             rig.packer.close_before(SegmentId(4)).await;
             assert_eq!(rig.packer.waiting, [1, 2, 3].map(SegmentId).into());
             for (number, is_packed) in [(3, true), (2, true), (1, true), (1, false), (4, false), (5, false)] {
+                assert_eq!(is_to_be_packed(&rig.dirs, SegmentId(number)), is_packed);
                 assert_eq!(rig.packer.pack(SegmentId(number)).await.unwrap() == PackOutcome::Packed, is_packed);
             }
             let mut bytes = Vec::new();

@@ -1,6 +1,7 @@
 //! The task that reads new snapshots again, before older ones are deleted.
 //!
-//! No other work waits for it, so it is slow on purpose: it uses neither the CPU nor the disk most of the time.
+//! The task is slow on purpose, and leaves the CPU and the disk alone most of the time. But while disk space is low, the
+//! journal may soon wait for the purge, so the task does not rest then.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -16,18 +17,16 @@ use ringkeeper_wire::base::Zxid;
 use super::bulk::{Bulk, Job, Lane, Port};
 use super::bulk_file::ReadAhead;
 use super::files::DataDirs;
+use super::read_throttle::{REST, REST_MAX, ReadThrottle};
 use crate::executor::wake::Wake;
 
-/// After some work the task rests, so that it leaves the CPU and the disk alone for `REST` times as long as it has used
-/// each, but for at most `REST_MAX`. It does not rest before it has worked for `WORK_MIN`.
-const REST: u32 = 3;
-const REST_MAX: Duration = Duration::from_millis(100);
+/// The task does not rest before it has computed for so long.
 const WORK_MIN: Duration = Duration::from_millis(1);
 
-pub fn add(bulk: &mut Bulk, dirs: DataDirs, executor: Arc<Wake>) -> Port<Zxid, DiskNews> {
+pub fn add(bulk: &mut Bulk, dirs: DataDirs, throttle: Arc<ReadThrottle>, executor: Arc<Wake>) -> Port<Zxid, DiskNews> {
     bulk.serve(Job::Check, executor, async move |lane, mut requests, news| {
         while let Some(zxid) = lane.idle(requests.recv()).await {
-            let outcome = match check(&lane, dirs.snapshot_path(zxid), zxid).await {
+            let outcome = match check(&lane, &throttle, dirs.snapshot_path(zxid), zxid).await {
                 Ok(()) => Ok(true),
                 Err(SnapshotError::Bad { offset, what }) => {
                     tracing::error!(code = "RK2103", %zxid, offset, what, "a snapshot on disk is damaged");
@@ -43,10 +42,10 @@ pub fn add(bulk: &mut Bulk, dirs: DataDirs, executor: Arc<Wake>) -> Port<Zxid, D
     })
 }
 
-async fn check(lane: &Lane, path: PathBuf, zxid: Zxid) -> Result<(), SnapshotError> {
+async fn check(lane: &Lane, throttle: &ReadThrottle, path: PathBuf, zxid: Zxid) -> Result<(), SnapshotError> {
     let (file, length) = lane.unblock(move || open(&path)).await?;
     let mut file = ReadAhead::new(lane, file, length).await;
-    let checked = check_slowly(lane, &mut file, zxid).await;
+    let checked = check_slowly(lane, throttle, &mut file, zxid).await;
     file.close().await;
     checked
 }
@@ -61,21 +60,24 @@ fn open(path: &Path) -> io::Result<(File, u64)> {
     Ok((file, length))
 }
 
-async fn check_slowly(lane: &Lane, file: &mut ReadAhead, zxid: Zxid) -> Result<(), SnapshotError> {
-    let (mut since, mut reading) = (Instant::now(), Duration::ZERO);
-    file.advance(0).await?;
+async fn check_slowly(
+    lane: &Lane,
+    throttle: &ReadThrottle,
+    file: &mut ReadAhead,
+    zxid: Zxid,
+) -> Result<(), SnapshotError> {
+    let throttle = || Some(throttle).filter(|it| !it.is_space_low());
+    file.advance(0, throttle()).await?;
     let mut check = Check::begin(Cursor { file, offset: 0, bytes: Vec::new() })?;
+    let (mut since, mut computed) = (Instant::now(), Duration::ZERO);
     while check.step()? {
-        let Cursor { file, offset, .. } = check.source();
-        let asked = Instant::now();
-        file.advance(*offset).await?;
-        reading += asked.elapsed();
-        let worked = since.elapsed();
-        if worked >= WORK_MIN {
-            let computing = worked.saturating_sub(reading);
-            lane.sleep((computing.max(reading) * REST - computing.min(reading)).min(REST_MAX)).await;
-            (since, reading) = (Instant::now(), Duration::ZERO);
+        computed += since.elapsed();
+        if computed >= WORK_MIN && throttle().is_some() {
+            lane.sleep((std::mem::take(&mut computed) * REST).min(REST_MAX)).await;
         }
+        let Cursor { file, offset, .. } = check.source();
+        file.advance(*offset, throttle()).await?;
+        since = Instant::now();
     }
     check.end_named(zxid)
 }

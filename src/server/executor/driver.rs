@@ -419,6 +419,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 peers.on_tick(&self.engine.poller, now);
             }
             replica.machine.on_tick(now, &mut self.replica_out);
+            replica.host.read_throttle.set_space_low(replica.machine.is_low_on_space());
             if let Some(log) = &replica.writer_log {
                 log.on_tick(replica.machine.is_short_of_room(), |is_lost| replica.machine.take_writer_notes(is_lost));
             }

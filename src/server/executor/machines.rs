@@ -156,6 +156,10 @@ pub trait ReplicaMachine: Send + 'static {
     fn is_short_of_room(&self) -> bool {
         false
     }
+    #[doc(hidden)]
+    fn is_low_on_space(&self) -> bool {
+        false
+    }
 
     // Names of 0.1.0, for its callers.
     fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut replica::Effects) {
@@ -288,6 +292,9 @@ impl ReplicaMachine for replica::Replica {
     }
     fn is_short_of_room(&self) -> bool {
         self.standing().is_some_and(|standing| standing.is_short)
+    }
+    fn is_low_on_space(&self) -> bool {
+        self.is_low_on_space()
     }
     fn on_room(&mut self, news: RoomNews, now: Now, out: &mut replica::Effects) {
         self.on_room(news, now, out);

@@ -1,19 +1,24 @@
 //! The thread that looks after the history: it answers the purge, notes what is committed, and indexes closed segments
 //! while the server is calm. If it hangs, the purge goes on without it, and nothing else waits.
 
+use std::fs::File;
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringkeeper_config::Config;
 use ringkeeper_config::history_files::HistoryFiles;
 use ringkeeper_console::HistoryBounds;
 use ringkeeper_console::control::Machines;
-use ringkeeper_history::{Bounds, Files, Folder, Source, committed, earlier, upkeep};
+use ringkeeper_history::{Bounds, Files, Folder, Source, Stored, committed, earlier, upkeep};
 use ringkeeper_state::journal::{Reach, SegmentId, Standing};
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::WallMs;
 
 use super::host::Board;
+use crate::disk::files::DataDirs;
+use crate::disk::packer::is_to_be_packed;
+use crate::disk::read_throttle::{ReadThrottle, ThrottledFile};
 
 const TICK: Duration = Duration::from_millis(200);
 /// The pause while nothing is written or left to index. The next write ends it.
@@ -26,6 +31,9 @@ const CALM_TRANSACTIONS: u64 = 2_000;
 /// A query reads a smaller segment in no time.
 const INDEXED_BYTES_MIN: u64 = 4 << 20;
 
+/// The indexing of a segment is throttled for at most so long, because the purge may wait for this thread's answer.
+const THROTTLED_MAX: Duration = Duration::from_secs(10);
+
 /// How often old files are looked for, and the history's reach is measured.
 const SWEEP: Duration = Duration::from_secs(60);
 
@@ -36,12 +44,17 @@ struct Keeper {
     machines: Machines,
     bounds: HistoryBounds,
     files: HistoryFiles,
+    read_throttle: Arc<ReadThrottle>,
+    /// `None`: no segment is packed.
+    packed_dirs: Option<DataDirs>,
     is_member: bool,
     noted: Option<Reach>,
     last: Option<Standing>,
     calm_ticks: u32,
     /// The open segment when the indexing began, and the oldest that it has done. `None`: it is finished.
     indexing: (SegmentId, Option<SegmentId>),
+    /// The indexing has skipped a segment that is to be packed. It begins again after the next sweep.
+    awaits_packer: bool,
     /// When, and with which floor and bounds.
     swept: Option<(Instant, SegmentId, Bounds)>,
     backups: [Option<WallMs>; 2],
@@ -49,15 +62,19 @@ struct Keeper {
 
 /// The thread lives as long as the process.
 pub fn start(config: &Config, machines: &Machines, bounds: &HistoryBounds, board: &Board) -> io::Result<()> {
+    let journal = &config.journal;
     let mut keeper = Keeper {
         machines: machines.clone(),
         bounds: bounds.clone(),
         files: config.history_files(),
+        read_throttle: board.read_throttle.clone(),
+        packed_dirs: journal.pack_journal.then(|| DataDirs::new(&journal.data_dir, &journal.data_log_dir)),
         is_member: config.ensemble.is_some(),
         noted: None,
         last: None,
         calm_ticks: 0,
         indexing: (SegmentId(0), None),
+        awaits_packer: false,
         swept: None,
         backups: [None; 2],
     };
@@ -115,6 +132,9 @@ impl Keeper {
         let floor = standing.durable.floor;
         if self.swept.as_ref().is_none_or(|it| it.0.elapsed() >= SWEEP || (it.1, &it.2) != (floor, &bounds)) {
             self.sweep(bounds).await;
+            if std::mem::take(&mut self.awaits_packer) {
+                self.indexing.1 = Some(self.indexing.0);
+            }
         }
     }
 
@@ -154,12 +174,45 @@ impl Keeper {
 
     /// An error here is one that the next query reports.
     fn look_after_indexes(&mut self, standing: Standing, bounds: &Bounds) {
-        let source = Source::new(&self.files, standing.durable, bounds, clock::now().wall);
         if self.indexing.0 != standing.segment {
             self.indexing = (standing.segment, Some(standing.segment));
         }
-        if let Some(below) = self.indexing.1.filter(|_| self.calm_ticks >= CALM_TICKS) {
-            self.indexing.1 = source.index_one(INDEXED_BYTES_MIN, below).ok().flatten();
-        }
+        let Some(below) = self.indexing.1.filter(|_| self.calm_ticks >= CALM_TICKS) else { return };
+        let deadline = Instant::now() + THROTTLED_MAX;
+        let files = ThrottledFiles { files: &self.files, throttle: &self.read_throttle, deadline };
+        // Most of such a segment is padding, which the packed file does not have.
+        let mut awaits_packer = |segment| {
+            let is_due = self.packed_dirs.as_ref().is_some_and(|dirs| is_to_be_packed(dirs, segment));
+            self.awaits_packer |= is_due;
+            is_due
+        };
+        let source = Source::new(&files, standing.durable, bounds, clock::now().wall);
+        self.indexing.1 = source.index_one(INDEXED_BYTES_MIN, |it| it < below && !awaits_packer(it)).ok().flatten();
+    }
+}
+
+/// The history's files, for reads that no client waits for.
+struct ThrottledFiles<'a> {
+    files: &'a HistoryFiles,
+    throttle: &'a ReadThrottle,
+    deadline: Instant,
+}
+
+impl Files for ThrottledFiles<'_> {
+    fn names(&self, folder: Folder) -> io::Result<Vec<String>> {
+        self.files.names(folder)
+    }
+
+    fn open(&self, folder: Folder, name: &str) -> io::Result<Box<dyn Stored + '_>> {
+        let file = File::open(self.files.folder(folder).join(name))?;
+        Ok(Box::new(ThrottledFile::new(file, self.throttle, Some(self.deadline))))
+    }
+
+    fn put(&self, name: &str, bytes: &[u8]) -> bool {
+        self.files.put(name, bytes)
+    }
+
+    fn remove(&self, folder: Folder, name: &str) {
+        self.files.remove(folder, name);
     }
 }

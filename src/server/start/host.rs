@@ -24,6 +24,7 @@ use super::certificates::Certificates;
 use super::ensemble::ensemble_settings;
 use crate::clients::accept::TlsMode;
 use crate::disk::files::DataDirs;
+use crate::disk::read_throttle::ReadThrottle;
 use crate::executor::backend::IoBackend;
 
 /// The highest age of sizes and counts.
@@ -48,6 +49,8 @@ pub struct Board {
     /// The history's thread, which rests while the journal does.
     pub(super) history: OnceLock<thread::Thread>,
     durable: AtomicI64,
+    /// The history's thread shares it with the disk's tasks.
+    pub(crate) read_throttle: Arc<ReadThrottle>,
 }
 
 impl Board {

@@ -281,6 +281,7 @@ pub(super) fn serve_with<S: ShardMachine, R: ReplicaMachine>(
         force_sync: setup.force_sync,
         slow_write,
         open_segment: monitor.open_segment(),
+        read_throttle: setup.host.read_throttle.clone(),
         packs: extras.packs_journal,
         journal_cpus: extras.journal_cpus,
     };

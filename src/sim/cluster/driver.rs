@@ -271,7 +271,7 @@ impl<M: Machine> Cluster<M> {
                 let news = if refuses { Some(failure()) } else { done };
                 self.schedule_disk_news(member, longer(3), news);
             }
-            DiskEffect::CheckSnapshot(_) => self.schedule_disk_news(member, longer(9), done),
+            DiskEffect::CheckSnapshot(_) => self.schedule_disk_news(member, longer(9) + self.plan.read_back_us, done),
             DiskEffect::DeleteSegment(segment) => self.members[member].disk.delete_segment(segment),
             DiskEffect::SnapshotOpen { zxid } => {
                 self.note(|| format!("member {member}: snapshot of {zxid} begins"));

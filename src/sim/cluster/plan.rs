@@ -34,6 +34,10 @@ pub struct Plan {
     pub snap_count: u64,
     pub retain_count: usize,
     pub mail_lag_us: u64,
+    /// Output without a reply waits about so long in the driver's queue, as it does when a turn's budget is used up.
+    pub send_lag_us: Option<u64>,
+    /// The time that it takes to read a snapshot back, beside the disk's usual latency.
+    pub read_back_us: u64,
     pub net_delay_us: u64,
     pub peer_delay_us: u64,
     pub disk_delay_us: u64,
@@ -322,6 +326,8 @@ impl Plan {
             repeats: rng.chance(400),
             leader_timeout_ms: rng.chance(200).then(|| rng.between(200, 450)),
             backlog_bytes_max: rng.clone().fork().chance(400).then_some(2 << 20),
+            send_lag_us: rng.clone().fork().fork().chance(300).then_some(2_000),
+            read_back_us: if rng.clone().fork().fork().fork().chance(250) { 300_000 } else { 0 },
             ..Plan::default()
         }
     }

@@ -58,7 +58,7 @@ pub struct SnapshotsOnDisk {
 /// A snapshot that the disk is reading back.
 #[derive(Clone, Copy)]
 enum ReadBack {
-    Wanted,
+    Wanted(Zxid),
     /// Its name may belong to a snapshot of another lineage by now, so the result is ignored.
     Outdated,
 }
@@ -232,6 +232,16 @@ impl Snapshots {
     /// Whether the open one is getting its name.
     pub fn is_closing(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.closing)
+    }
+
+    /// The newest one that is known to be whole, and shows nothing after `committed`.
+    fn newest_whole(&self, committed: Zxid) -> Option<Zxid> {
+        self.kept.iter().rfind(|kept| kept.is_whole == Some(true) && kept.zxid <= committed).map(|kept| kept.zxid)
+    }
+
+    fn read_back(&mut self, zxid: Zxid, out: &mut Effects) {
+        self.checking = Some(ReadBack::Wanted(zxid));
+        out.disk.push(DiskEffect::CheckSnapshot(zxid));
     }
 
     /// The next purge is due an interval after this one was.
@@ -474,7 +484,7 @@ impl Storage {
         is_whole: Option<bool>,
         now: Now,
     ) {
-        let Some(ReadBack::Wanted) = self.snapshots.checking.take() else { return };
+        let Some(ReadBack::Wanted(_)) = self.snapshots.checking.take() else { return };
         for kept in self.snapshots.kept.iter_mut().filter(|kept| kept.zxid == zxid) {
             kept.is_whole = is_whole;
         }
@@ -505,31 +515,54 @@ impl Storage {
         now: Now,
         out: &mut Effects,
     ) -> PurgeStep {
-        let snapshots = &mut self.snapshots;
-        let needed = match snapshots.oldest_of(1, committed) {
-            _ if snapshots.checking.is_some() => return PurgeStep::NotYet,
-            Needed::Unknown(_) if now.mono < snapshots.next_check => return PurgeStep::Nothing,
-            Needed::Unknown(zxid) => {
-                snapshots.checking = Some(ReadBack::Wanted);
-                out.disk.push(DiskEffect::CheckSnapshot(zxid));
-                return PurgeStep::NotYet;
-            }
-            Needed::Nothing => return PurgeStep::Nothing,
-            Needed::From(zxid) => zxid,
+        let unknown = match self.snapshots.oldest_of(1, committed) {
+            Needed::Unknown(zxid) => Some(zxid),
+            Needed::Nothing | Needed::From(_) => None,
         };
+        // What an older snapshot allows does not wait for a newer one to be read back.
+        if let Some(needed) = self.snapshots.newest_whole(committed)
+            && !matches!(self.snapshots.checking, Some(ReadBack::Wanted(zxid)) if zxid < needed)
+            && (unknown.is_none() || mark("an older whole snapshot allows a purge"))
+        {
+            let may_delete_newer = count == 1 && unknown.is_none() && self.snapshots.checking.is_none();
+            if let Some(oldest) = self.delete_older(needed, count, thins, may_delete_newer, out) {
+                return PurgeStep::Before { oldest, snapshots_left: self.snapshots.kept.len() };
+            }
+        }
+        match unknown {
+            _ if self.snapshots.checking.is_some() => PurgeStep::NotYet,
+            Some(zxid) if now.mono >= self.snapshots.next_check => {
+                self.snapshots.read_back(zxid, out);
+                PurgeStep::NotYet
+            }
+            _ => PurgeStep::Nothing,
+        }
+    }
+
+    /// The deletions of [`Storage::purge_step`], which keep the snapshot `needed`. Returns the oldest snapshot that
+    /// stays, or `None` if there was nothing to delete.
+    fn delete_older(
+        &mut self,
+        needed: Zxid,
+        count: usize,
+        thins: bool,
+        may_delete_newer: bool,
+        out: &mut Effects,
+    ) -> Option<Zxid> {
+        let snapshots = &mut self.snapshots;
         let good: Vec<Zxid> = snapshots.good().collect();
         let older = good.len().saturating_sub(count.max(1)).min(good.partition_point(|zxid| *zxid < needed));
         if thins && older > OLDER_KEPT {
             let doomed = densest(&good[..=older]);
             snapshots.kept.retain(|kept| !doomed.contains(&kept.zxid));
             out.disk.extend(doomed.into_iter().map(DiskEffect::DeleteSnapshot));
-            return PurgeStep::Before { oldest: good[0], snapshots_left: snapshots.kept.len() };
+            return Some(good[0]);
         }
         // Where there are thousands, a step deletes a sixteenth of them.
         let surplus = good.len().saturating_sub(count.max(1)).min(good.len().div_ceil(16));
         let (oldest, before) = (good[surplus].min(needed), out.disk.len());
         self.purge_before(oldest, &[], out);
-        if count == 1 && out.disk.len() == before {
+        if may_delete_newer && out.disk.len() == before {
             // Without a quorum nothing later is committed, and those between the needed one and the newest pile up.
             let between = good
                 .iter()
@@ -540,10 +573,7 @@ impl Storage {
             self.snapshots.kept.retain(|kept| Some(kept.zxid) != between);
             out.disk.extend(between.map(DiskEffect::DeleteSnapshot));
         }
-        match out.disk.len() > before {
-            true => PurgeStep::Before { oldest, snapshots_left: self.snapshots.kept.len() },
-            false => PurgeStep::Nothing,
-        }
+        (out.disk.len() > before).then_some(oldest)
     }
 
     /// `spared`: older snapshots that stay with their journal, oldest first.
@@ -567,10 +597,7 @@ impl Storage {
             return;
         }
         match self.snapshots.oldest_needed(committed) {
-            Needed::Unknown(zxid) => {
-                self.snapshots.checking = Some(ReadBack::Wanted);
-                out.disk.push(DiskEffect::CheckSnapshot(zxid));
-            }
+            Needed::Unknown(zxid) => self.snapshots.read_back(zxid, out),
             Needed::Nothing => self.snapshots.postpone_purge(),
             Needed::From(oldest) => {
                 let Some(spared) = self.snapshots.spared_before(oldest, now.mono) else { return };

@@ -7,8 +7,8 @@
 //! 3. replaced lineages and damaged files;
 //! 4. all snapshots before the newest that is whole and committed, and then those between it and the very newest.
 //!
-//! Step 2 goes on until the room is well above the warning. Later it begins at the warning, which therefore lasts only
-//! if the server cannot help itself.
+//! Step 2 already begins at the warning, and goes on until the room is well above it. So the warning lasts only if the
+//! server cannot help itself.
 //!
 //! If only a new snapshot would free more, one is taken. The journal leaves room for it. Under a quota that only
 //! failures have shown nobody knows how much that is, so there the snapshot gets the first try at what step 4 frees.
@@ -38,7 +38,7 @@ const ROOM_FOR_ANY_QUEUE: u64 = 1 << 30;
 const MEASURE_MS: u64 = 1_000;
 const MEASURE_SOON_MS: u64 = 200;
 
-/// A server that has waited for room so long says so, and a member steps aside. Its own purge is usually faster.
+/// A server that has waited for room so long says so, and a member steps aside. The time of its own purge does not count.
 const FULL_AFTER_MS: u64 = 1_000;
 
 /// The time between two attempts at a snapshot.
@@ -83,6 +83,9 @@ pub struct Space {
     level: Level,
     /// Step 2 goes on, although no volume is short.
     is_relieving: bool,
+    /// The last step of a purge has deleted old files or waits until a snapshot is read back. Each step
+    /// shortens a list of files or checks one of them, so this state ends.
+    is_purging: bool,
     /// The disk may have files that only hold the past from before a synchronization.
     pub(super) may_have_earlier: bool,
     /// Since when a restore wants room for a snapshot of this length.
@@ -141,6 +144,7 @@ impl Default for Space {
             measured: Instant(0),
             level: Level::Ample,
             is_relieving: false,
+            is_purging: false,
             may_have_earlier: true,
             wanted: None,
             lack: Shortage::default(),
@@ -168,7 +172,7 @@ impl Space {
         self.is_full || self.lack.lineage.is_some()
     }
 
-    pub(super) fn is_ample(&self) -> bool {
+    pub fn is_ample(&self) -> bool {
         self.level == Level::Ample && !self.is_blocked()
     }
 
@@ -377,6 +381,7 @@ impl DiskHandler<'_> {
 
         self.relieve(levels, room, leeway, now, out);
         let (is_short, is_fresh) = (levels.map(|level| level == Level::Short), self.storage.snapshots.space.is_fresh());
+        self.storage.snapshots.space.is_purging &= !is_fresh;
         let is_spent =
             is_fresh && is_short.contains(&true) && !self.storage.make_room(self.settings, is_short, leeway, now, out);
 
@@ -434,12 +439,12 @@ impl DiskHandler<'_> {
         };
         let soon =
             room.less_a_share().levels(self.settings.segment_bytes, estimate_snapshot_bytes(self.tree, self.sessions));
-        let (level, holds_spared) = (levels[DATA].max(levels[JOURNAL]), self.storage.snapshots.holds_spared());
+        let level = levels[DATA].max(levels[JOURNAL]);
         let space = &mut self.storage.snapshots.space;
         if level > Level::Ample && std::mem::take(&mut space.may_have_earlier) {
             space.measure().drops_earlier = true;
         }
-        space.is_relieving |= level == Level::Short || level == Level::Low && (space.purges > 0 || holds_spared);
+        space.is_relieving |= level > Level::Ample;
         space.is_relieving &= soon != [Level::Ample; 2] && !space.keeps_files;
         if space.is_relieving && level < Level::Short && space.is_fresh() && mark("a purge goes on until room is ample")
         {
@@ -544,6 +549,7 @@ impl Storage {
     ) -> PurgeStep {
         let before = out.disk.len();
         let step = self.purge_step(count, is_for_data, committed, now, out);
+        self.snapshots.space.is_purging = step != PurgeStep::Nothing;
         if let PurgeStep::Before { oldest, snapshots_left } = step {
             self.journal.give_up_recyclable(&mut out.disk);
             let disk = DIRECTORIES[usize::from(!is_for_data)];
@@ -616,6 +622,9 @@ impl Space {
                 return;
             }
         };
+        if self.is_purging && !self.is_full && mark("a disk that is being purged is not full") {
+            self.blocked = Some(now);
+        }
         let waited_ms = now.millis_since(*self.blocked.get_or_insert(now));
         self.is_full = waited_ms >= FULL_AFTER_MS;
         if self.is_full && self.full_log.allow(now).is_some() {

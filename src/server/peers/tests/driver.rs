@@ -135,6 +135,7 @@ fn start(serves: Option<u16>) -> Running {
         force_sync: true,
         slow_write: Duration::from_secs(60),
         open_segment: Default::default(),
+        read_throttle: Default::default(),
         packs: false,
     };
     let mut bulk = crate::disk::bulk::Bulk::default();

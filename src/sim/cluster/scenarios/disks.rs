@@ -4,7 +4,7 @@ use ringkeeper_machines::replica::room::Level;
 use ringkeeper_state::journal::starts_after;
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::set;
+use super::script::{CLIENT, set};
 use super::*;
 use crate::cluster::file_faults::Target;
 use crate::failure::broken;
@@ -254,6 +254,51 @@ fn old_snapshots_fill_a_disk_and_the_purge_ends_the_warning() {
             [Level::Ample, Level::Ample] => s.must_agree(),
             _ => Err(broken!([39], "the disk stays low on room, although old snapshots fill it")),
         }
+    });
+}
+
+/// Writes until the leader's files have taken so many more bytes, whatever is deleted meanwhile. No member may stop
+/// serving, and no write may take longer than `wait_ms_max`.
+fn use_disk_space(s: &mut Script, mut bytes: u64, wait_ms_max: u64) -> Step {
+    let [leader] = s.roles();
+    let all_serve = |s: &Script| (0..s.members.len()).all(|member| s.serves(member));
+    while bytes > 0 {
+        let free = s.room(leader).volumes[0].free;
+        s.submit(set(&[7; 15_000]));
+        s.within(wait_ms_max, 62, |s| {
+            s.until("the write is answered", |s| s.clients[CLIENT].asked.is_empty() || !all_serve(s))
+        })?;
+        s.wait(20)?;
+        if !all_serve(s) {
+            return Err(broken!([62], "a member has left the quorum, although it had old files to delete"));
+        }
+        bytes = bytes.saturating_sub(free.saturating_sub(s.room(leader).volumes[0].free));
+    }
+    Ok(())
+}
+
+#[test]
+fn writes_fill_all_disks_while_the_first_snapshot_is_read_back() {
+    let plan = Plan { disk_bytes: Some(1 << 20), snap_count: 6, read_back_us: 3_000_000, ..calm() };
+    scenario(&plan, "a disk that is being purged is not full", Invariant(62), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        use_disk_space(s, 1 << 20, 7_000)?;
+        s.must_agree()
+    });
+}
+
+#[test]
+fn old_files_are_deleted_while_a_newer_snapshot_is_read_back() {
+    let plan = Plan { disk_bytes: Some(2 << 20), snap_count: 6, ..calm() };
+    scenario(&plan, "an older whole snapshot allows a purge", Invariant(62), |s| {
+        let [leader] = s.roles();
+        s.connect_to(leader)?;
+        use_disk_space(s, 2 << 20, 1_000)?;
+        s.plan.read_back_us = 60_000_000;
+        let free = s.room(leader).volumes[0].free;
+        use_disk_space(s, free + (100 << 10), 1_000)?;
+        s.must_agree()
     });
 }
 

@@ -25,10 +25,6 @@ impl Snapshots {
         self.sparing.is_on && (self.space.is_ample() || !self.space.keeps_files)
     }
 
-    pub fn holds_spared(&self) -> bool {
-        self.sparing.holds_files
-    }
-
     /// What was spared goes at once when it may not stay, even if no purge is due for hours.
     pub(super) fn give_up_spared(&mut self, now: Instant) {
         if self.sparing.holds_files && !self.may_spare() {
