@@ -74,13 +74,10 @@ impl CommittedLog {
 
     /// A transaction was committed. If it does not directly follow the last one, the cache begins anew: a DIFF is made
     /// only of transactions without a gap (ZOOKEEPER-4925).
+    #[inline(always)]
     pub fn push(&mut self, zxid: Zxid, record: Bytes) {
-        if !self.last.is_proposed_before(zxid) {
-            self.restart(Zxid(zxid.0 - 1));
-        }
-        if self.last.epoch() != zxid.epoch() {
-            self.seams.truncate(SEAMS_MAX - 1);
-            self.seams.push_front((self.last, zxid));
+        if !self.last.is_right_before(zxid) || zxid.counter() == 0 {
+            self.begin_run(zxid);
         }
         self.bytes += record.len();
         self.records.push_back((zxid, record));
@@ -88,6 +85,19 @@ impl CommittedLog {
         self.drop_oldest();
     }
 
+    /// `zxid` is the first of an epoch, or follows a gap.
+    #[cold]
+    fn begin_run(&mut self, zxid: Zxid) {
+        if !self.last.is_proposed_before(zxid) {
+            self.restart(Zxid(zxid.0 - 1));
+        }
+        if self.last.epoch() != zxid.epoch() {
+            self.seams.truncate(SEAMS_MAX - 1);
+            self.seams.push_front((self.last, zxid));
+        }
+    }
+
+    #[inline(always)]
     fn drop_oldest(&mut self) {
         while self.records.len() > self.count_max || (self.bytes > self.bytes_max && self.records.len() > 1) {
             let (_, dropped) = self.records.pop_front().expect("there is more than one");

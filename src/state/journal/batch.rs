@@ -96,6 +96,7 @@ impl OpenBatch {
     }
 
     /// The batch's length on disk, in bytes.
+    #[inline]
     pub fn disk_bytes(&self) -> usize {
         self.bytes.len().next_multiple_of(limits::BLOCK_BYTES)
     }

@@ -17,4 +17,4 @@ pub use former::password_is;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{Ended, LocalSessions, Upgrading};
 pub use password::Passwords;
-pub use table::{Owner, SessionTable};
+pub use table::{Owner, SessionMap, SessionTable};

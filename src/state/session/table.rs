@@ -28,6 +28,9 @@ impl Owner {
     }
 }
 
+/// A table in which every write looks its session up. Nothing may depend on its order.
+pub type SessionMap<V> = HashMap<SessionId, V, FixedState>;
+
 /// The end of a bucket, in milliseconds of awake time.
 type Deadline = NonZeroU64;
 
@@ -51,8 +54,7 @@ struct TrackedSession {
 #[derive(Debug)]
 pub struct SessionTable {
     tick_ms: NonZeroU64,
-    /// Every write looks its session up here. Nothing may depend on the order.
-    sessions: HashMap<SessionId, TrackedSession, FixedState>,
+    sessions: SessionMap<TrackedSession>,
     buckets: BTreeMap<Deadline, BTreeSet<SessionId>>,
 }
 
@@ -132,6 +134,12 @@ impl SessionTable {
         self.sessions.get(&id).is_some_and(|session| session.deadline.is_none())
     }
 
+    /// Whether it exists and is not closing.
+    #[inline]
+    pub fn is_open(&self, id: SessionId) -> bool {
+        self.sessions.get(&id).is_some_and(|session| session.deadline.is_some())
+    }
+
     /// Marks a session as closing: it is neither touched nor expired any more.
     pub fn mark_closing(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(&id) {
@@ -188,7 +196,11 @@ impl SessionTable {
         session.reported_at = session.reported_at.max(seen);
         session.reported_timeout_ms = timeout_ms.unwrap_or(session.reported_timeout_ms);
         let timeout_ms = timeout_ms.unwrap_or(session.live_timeout_ms.max(session.reported_timeout_ms));
-        self.extend(id, self.deadline(seen, timeout_ms));
+        let (old, new) = (session.deadline, self.deadline(seen, timeout_ms));
+        // Most touches fall into the bucket of the one before.
+        if old != Some(new) {
+            self.extend(id, new);
+        }
     }
 
     /// Moves the session's deadline to `deadline`, unless it is later already or the session is closing.

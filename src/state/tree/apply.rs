@@ -4,6 +4,8 @@
 //! one (a fuzzy snapshot, spec: disk formats 4): what is there already is left or raised, never lowered,
 //! and what is missing is reported but harms nothing.
 
+use std::borrow::Cow;
+
 use ringkeeper_wire::base::{Acl, ErrorCode, Zxid, path};
 use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use smallvec::SmallVec;
@@ -23,6 +25,7 @@ impl Tree {
     /// The transaction was validated before it was logged, so live it cannot fail. Errors (`NoNode`, `NodeExists`) are
     /// for replay, which ignores them: a fuzzy snapshot may be ahead of its log. A multi goes on after such an error
     /// and reports the first; a multi with a failed slot applies nothing.
+    #[inline]
     pub fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, changes: &mut Changes) -> Result<(), ErrorCode> {
         assert!(!self.follows, "a shard's copy follows changes");
         match txn {
@@ -35,32 +38,39 @@ impl Tree {
             }
             Txn::SetAcl { path, acl, version } => self.set_acl(path, acl, *version, changes),
             Txn::Multi(_) if txn.is_failed_multi() => Ok(()),
-            Txn::Multi(ops) => {
-                self.prefetch_multi(ops);
-                changes.reserve(ops.len());
-                let mut outcome = Ok(());
-                for op in ops {
-                    outcome = outcome.and(self.apply(header, op, changes));
-                }
-                outcome
-            }
+            Txn::Multi(ops) => self.apply_all(header, ops, changes),
             Txn::CreateSession { timeout_ms } => {
                 changes.push(Change::SessionOpened { session: header.session, timeout_ms: *timeout_ms });
                 Ok(())
             }
             Txn::CloseSession { ephemerals } => {
-                // ZK: DataTree.killSession - first the listed ones, then whatever is left.
-                let listed = ephemerals.as_deref().unwrap_or_default();
-                changes.reserve(listed.len() + 1);
-                self.delete_all(header.zxid, listed, changes);
-                let mut left = Vec::new();
-                EphemeralWalk::new(header.session).next(self, usize::MAX, |path| left.push(Box::<str>::from(path)));
-                self.delete_all(header.zxid, &left, changes);
-                changes.push(Change::SessionClosed { session: header.session });
+                self.close_session(header, ephemerals.as_deref().unwrap_or_default(), changes);
                 Ok(())
             }
             Txn::Check { .. } | Txn::Error { .. } => Ok(()),
         }
+    }
+
+    #[inline(never)]
+    fn apply_all(&mut self, header: &TxnHeader, ops: &[Txn<'_>], changes: &mut Changes) -> Result<(), ErrorCode> {
+        self.prefetch_multi(ops);
+        changes.reserve(ops.len());
+        let mut outcome = Ok(());
+        for op in ops {
+            outcome = outcome.and(self.apply(header, op, changes));
+        }
+        outcome
+    }
+
+    /// ZK: DataTree.killSession - first the listed ones, then whatever is left.
+    #[inline(never)]
+    fn close_session(&mut self, header: &TxnHeader, listed: &[Cow<'_, str>], changes: &mut Changes) {
+        changes.reserve(listed.len() + 1);
+        self.delete_all(header.zxid, listed, changes);
+        let mut left = Vec::new();
+        EphemeralWalk::new(header.session).next(self, usize::MAX, |path| left.push(Box::<str>::from(path)));
+        self.delete_all(header.zxid, &left, changes);
+        changes.push(Change::SessionClosed { session: header.session });
     }
 
     #[allow(clippy::too_many_arguments, reason = "the fields of one transaction")]
@@ -201,7 +211,7 @@ impl Tree {
         version: i32,
         changes: &mut Changes,
     ) -> Result<(), ErrorCode> {
-        let slot = self.slot_of(path).ok_or(ErrorCode::NoNode)?;
+        let slot = self.slot_of_bytes(path.as_bytes()).ok_or(ErrorCode::NoNode)?;
         let old = self.slab.at(slot).znode();
         let grown = data.map_or(0, |data| data.len() as i64) - old.data_len() as i64;
         let meta = Meta { version, mzxid: header.zxid, mtime: header.time, ..old.meta() };

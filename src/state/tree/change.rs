@@ -61,7 +61,22 @@ impl Tree {
     ///
     /// # Panics
     /// If the change does not fit this tree: from then on this copy would be wrong.
+    #[inline(always)]
     pub fn absorb(&mut self, change: &Change) {
+        match change {
+            Change::SetData { node, slot } if self.holds_version_of(*slot, node) => self.absorb_data(*slot, node),
+            _ => self.absorb_by_path(change),
+        }
+    }
+
+    /// The most frequent change. In a shard's tree it needs no digest and no lookup.
+    #[inline(always)]
+    fn absorb_data(&mut self, slot: u32, node: &Znode) {
+        self.found.set(slot);
+        self.put_version(slot, node.clone());
+    }
+
+    fn absorb_by_path(&mut self, change: &Change) {
         match change {
             Change::Insert { node, parent_cversion, parent_pzxid } => {
                 let parent = path::parent_of_bytes(node.path_bytes()).and_then(|parent| self.slot_of_parent(parent));
@@ -77,11 +92,7 @@ impl Tree {
                 self.unlink(slot);
                 self.raise_to(parent, *parent_pzxid);
             }
-            Change::SetData { node, slot } => {
-                self.expect_in(*slot);
-                self.replace(self.followed(node), node.clone());
-            }
-            Change::SetAcl { node } | Change::Usage { node } => {
+            Change::SetData { node, .. } | Change::SetAcl { node } | Change::Usage { node } => {
                 let slot = self.followed(node);
                 self.replace(slot, node.clone());
             }
@@ -90,6 +101,11 @@ impl Tree {
             Change::Share(offer) => self.slab.accept(offer),
             Change::SessionOpened { .. } | Change::SessionClosed { .. } => {}
         }
+    }
+
+    #[inline(always)]
+    fn holds_version_of(&self, slot: u32, node: &Znode) -> bool {
+        self.follows && slot < self.slab.end() && self.is_at(slot, node.path_bytes())
     }
 
     #[inline(always)]

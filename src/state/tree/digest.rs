@@ -26,6 +26,16 @@ pub(super) struct Digests {
     large: BTreeMap<u32, Hasher>,
     /// Copied for each znode, because a new one asks the processor for its features.
     fresh: Hasher,
+    joined: Joined,
+}
+
+/// Room for the path, data and stat of a small znode. It is kept, so that it need not be cleared for each.
+struct Joined([u8; LARGE + size_of::<Tail>()]);
+
+impl Default for Joined {
+    fn default() -> Joined {
+        Joined([0; _])
+    }
 }
 
 impl Digests {
@@ -40,28 +50,35 @@ impl Digests {
     }
 
     /// The slot's znode adds `part` from now on.
-    #[inline]
+    #[inline(always)]
     pub fn put(&mut self, slot: u32, part: u32) {
         let (chunk, at) = ((slot / CHUNK) as usize, (slot % CHUNK) as usize);
-        while self.parts.len() <= chunk {
-            self.parts.push(vec![0; CHUNK as usize].into());
+        if self.parts.len() <= chunk {
+            self.grow(chunk + 1);
         }
         let was = std::mem::replace(&mut self.parts[chunk][at], part);
         self.sum = self.sum.wrapping_add(i64::from(part) - i64::from(was));
     }
 
+    #[cold]
+    fn grow(&mut self, chunks: usize) {
+        self.parts.resize_with(chunks, || vec![0; CHUNK as usize].into());
+    }
+
     /// The slot has a new znode, or a new version of its znode.
+    #[inline(always)]
     pub fn enter(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         if !self.large.is_empty() {
             self.large.remove(&slot);
         }
-        self.put(slot, part_of(self.fresh.clone(), node, pzxid, cversion));
+        let part = part_of(self.fresh.clone(), &mut self.joined, node, pzxid, cversion);
+        self.put(slot, part);
     }
 
     /// Only the child counters of the slot's znode have changed.
     pub fn restat(&mut self, slot: u32, node: &Znode, pzxid: Zxid, cversion: i32) {
         let part = if node.content().len() < LARGE || !counts(node) {
-            part_of(self.fresh.clone(), node, pzxid, cversion)
+            part_of(self.fresh.clone(), &mut self.joined, node, pzxid, cversion)
         } else {
             let mut hasher = self.large.entry(slot).or_insert_with(|| begin(node)).clone();
             hasher.update(tail(node, pzxid, cversion).as_bytes());
@@ -88,18 +105,17 @@ impl Digests {
 /// "".
 #[inline]
 pub fn of(node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
-    part_of(Hasher::new(), node, pzxid, cversion)
+    part_of(Hasher::new(), &mut Joined::default(), node, pzxid, cversion)
 }
 
 #[inline(always)]
-fn part_of(mut hasher: Hasher, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
+fn part_of(mut hasher: Hasher, Joined(joined): &mut Joined, node: &Znode, pzxid: Zxid, cversion: i32) -> u32 {
     if !counts(node) {
         return 0;
     }
     let (content, tail) = (hashed_content(node), tail(node, pzxid, cversion));
     if content.len() < LARGE {
         // Each run of the checksum ends in a reduction that costs more than this copy.
-        let mut joined = [0; LARGE + size_of::<Tail>()];
         joined[..content.len()].copy_from_slice(content);
         joined[content.len()..][..size_of::<Tail>()].copy_from_slice(tail.as_bytes());
         hasher.update(&joined[..content.len() + size_of::<Tail>()]);

@@ -224,19 +224,26 @@ impl Tree {
     }
 
     /// A new version of a znode in its place. The owner never changes.
+    #[inline(always)]
     pub(super) fn replace(&mut self, slot: u32, node: Znode) {
-        self.keep(slot);
         if !self.follows {
             let Family { pzxid, cversion, .. } = self.slab.family(self.slab.at(slot));
             self.digests.enter(slot, &node, pzxid, cversion);
         }
+        self.put_version(slot, node);
+    }
+
+    /// As [`Tree::replace`], without the digest.
+    #[inline(always)]
+    pub(super) fn put_version(&mut self, slot: u32, node: Znode) {
+        self.keep(slot);
         let (czxid, bytes) = (node.czxid(), node.data_len());
         let place = self.slab.at_mut(slot);
         let was = place.node.replace(node).expect("a slot in use");
         debug_assert_eq!(czxid, was.czxid(), "the stat of a leaf hangs on its czxid");
         let (grown, parent) = (bytes as i64 - was.data_len() as i64, place.parent);
-        self.bytes = self.bytes.wrapping_add_signed(grown);
         if grown != 0 {
+            self.bytes = self.bytes.wrapping_add_signed(grown);
             self.slab.count_below(parent, 0, grown);
             self.long_values.on_resized(slot, was.data_len(), bytes);
         }

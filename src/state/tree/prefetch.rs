@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 use super::change::Change;
 use super::slab::{NIL, Slab};
 use super::store::Tree;
+use super::znode::Znode;
 use crate::names::PathHash;
 
 /// How many znodes a caller should fetch together: they must still be in a near cache when their turn comes.
@@ -133,17 +134,26 @@ impl Tree {
         }
     }
 
-    /// Fetches the znodes that these changes bring, and those that they replace.
+    /// Fetches the znodes that the first [`PREFETCHED`] of these changes bring, and those that they replace.
+    #[inline(never)]
     pub fn prefetch_changes<'a>(&self, changes: impl Iterator<Item = &'a Change> + Clone) {
-        let replaced = changes.clone().filter_map(|change| match change {
-            Change::SetData { node, slot } if *slot < self.slab.end() => Some((Some(node), *slot)),
-            _ => None,
-        });
-        in_groups(replaced, |replaced| {
-            replaced.iter().flat_map(|(node, _)| node).for_each(|node| node.prefetch());
-            self.slab.prefetch(replaced.iter().map(|(_, slot)| *slot));
-            self.prefetch_for_change(replaced.iter().map(|(_, slot)| *slot));
-        });
+        let changes = changes.take(PREFETCHED);
+        let (mut replaced, mut count, mut has_others) = ([None; PREFETCHED], 0, false);
+        for change in changes.clone() {
+            match change {
+                Change::SetData { node, slot } if *slot < self.slab.end() => {
+                    node.prefetch();
+                    black_box(self.slab.is_shared(*slot));
+                    replaced[count] = self.slab.at(*slot).node.as_ref();
+                    count += 1;
+                }
+                _ => has_others = true,
+            }
+        }
+        prefetch_znodes(&replaced[..count]);
+        if !has_others {
+            return;
+        }
         self.prefetch_writes(changes.filter_map(|change| match change {
             Change::Insert { node, .. } | Change::Remove { node, .. } => Some(node.path_bytes()),
             _ => None,
@@ -169,9 +179,15 @@ impl Slab {
     pub fn prefetch(&self, slots: impl Iterator<Item = u32>) {
         let mut nodes = [None; PREFETCHED];
         let count = nodes.iter_mut().zip(slots).map(|(node, slot)| *node = self.at(slot).node.as_ref()).count();
-        nodes[..count].iter().flatten().for_each(|node| _ = black_box(node.czxid()));
-        nodes[..count].iter().flatten().for_each(|node| node.prefetch());
+        prefetch_znodes(&nodes[..count]);
     }
+}
+
+/// The first line of a znode has its length, which tells where its other lines are.
+#[inline]
+fn prefetch_znodes(nodes: &[Option<&Znode>]) {
+    nodes.iter().flatten().for_each(|node| _ = black_box(node.czxid()));
+    nodes.iter().flatten().for_each(|node| node.prefetch());
 }
 
 /// Calls `fetch` with groups of items, but not with a last group of few.

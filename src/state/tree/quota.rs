@@ -182,10 +182,14 @@ impl Tree {
     }
 
     /// Counts a change at `path` in the usage of the deepest quota above it.
+    #[inline(always)]
     pub(super) fn count_usage(&mut self, path: &str, count_delta: i64, bytes_delta: i64, changes: &mut Changes) {
-        if self.quotas.is_empty() {
-            return;
+        if !self.quotas.is_empty() {
+            self.count_under_quotas(path, count_delta, bytes_delta, changes);
         }
+    }
+
+    fn count_under_quotas(&mut self, path: &str, count_delta: i64, bytes_delta: i64, changes: &mut Changes) {
         let Some(limited) = self.deepest_quota(path) else { return };
         let Some(node) = self.quota_node(limited, USAGE) else { return };
         let Some(mut track) = StatsTrack::parse(node.data()) else { return };

@@ -23,7 +23,7 @@ pub struct Tree {
     pub(super) names: Names,
     /// The slot found last. A write is validated, applied and answered with one path, so the next lookup is often the
     /// same; comparing paths is cheaper than hashing one. Never trusted without that comparison.
-    found: Cell<u32>,
+    pub(super) found: Cell<u32>,
     /// As `found`, for parents: several children of one znode are often created one after the other.
     found_parent: Cell<u32>,
     pub(super) prefetched: Prefetched,
@@ -122,14 +122,6 @@ impl Tree {
         }
     }
 
-    /// The next path that is looked up is probably in this slot.
-    #[inline]
-    pub(super) fn expect_in(&self, slot: u32) {
-        if slot < self.slab.end() {
-            self.found.set(slot);
-        }
-    }
-
     pub(super) fn find(&self, path: &[u8], hash: PathHash) -> Option<u32> {
         self.look_up(&self.found, path, || self.search_hashed(hash, path))
     }
@@ -147,7 +139,7 @@ impl Tree {
     }
 
     #[inline(always)]
-    fn is_at(&self, slot: u32, path: &[u8]) -> bool {
+    pub(super) fn is_at(&self, slot: u32, path: &[u8]) -> bool {
         self.slab.at(slot).node.as_ref().is_some_and(|node| node.has_path(path))
     }
 

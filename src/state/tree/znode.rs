@@ -210,7 +210,7 @@ impl Znode {
 
     /// The same path with other data and `meta`.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn with_data(&self, meta: &Meta, data: Option<&[u8]>) -> Znode {
         Znode::build(meta, self.path_len(), data.is_none(), [self.path_bytes(), data.unwrap_or_default()])
     }
@@ -310,7 +310,7 @@ impl Znode {
     }
 
     /// Path and data in one piece, as they lie in memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn content(&self) -> &[u8] {
         &self.0.slice[self.extra_len()..]
     }

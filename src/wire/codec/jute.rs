@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string that must not be null.
-    #[inline]
+    #[inline(always)]
     pub fn string(&mut self) -> Result<Cow<'a, str>, Malformed> {
         self.string_or_null()?.ok_or(Malformed::NULL_STRING)
     }
@@ -174,6 +174,7 @@ impl<'a> Reader<'a> {
         Ok(Some(list))
     }
 
+    #[inline]
     pub fn zxid(&mut self) -> Result<Zxid, Malformed> {
         self.i64().map(Zxid)
     }

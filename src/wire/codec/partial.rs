@@ -23,6 +23,7 @@ impl From<Malformed> for Lack {
 
 impl Lack {
     /// The result for the reader of a stream: `None` while bytes are missing, or an error.
+    #[inline]
     pub fn to_be_awaited<T>(self) -> Result<Option<T>, Malformed> {
         match self {
             Lack::Bytes(_) => Ok(None),
@@ -41,30 +42,36 @@ pub struct Partial<'a> {
 
 impl<'a> Partial<'a> {
     /// Strings and buffers longer than `field_bytes_max` are malformed, even while they are incomplete.
+    #[inline]
     pub fn new(bytes: &'a [u8], field_bytes_max: usize) -> Partial<'a> {
         Partial { bytes, at: 0, field_bytes_max }
     }
 
     /// How many bytes have been read.
+    #[inline]
     pub fn taken(&self) -> usize {
         self.at
     }
 
+    #[inline]
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Lack> {
         let array = self.bytes[self.at..].first_chunk::<N>().ok_or(Lack::Bytes(self.at + N))?;
         self.at += N;
         Ok(*array)
     }
 
+    #[inline]
     pub fn i32(&mut self) -> Result<i32, Lack> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
+    #[inline]
     pub fn i64(&mut self) -> Result<i64, Lack> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
     /// A buffer, or the bytes of a string; `None` is null.
+    #[inline]
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, Lack> {
         let length = match self.i32()? {
             -1 => return Ok(None),
@@ -80,6 +87,7 @@ impl<'a> Partial<'a> {
     }
 
     /// The bytes of a string that must not be null.
+    #[inline]
     pub fn text(&mut self) -> Result<&'a [u8], Lack> {
         self.buffer()?.ok_or(Lack::Malformed(Malformed::NULL_STRING))
     }

@@ -1,7 +1,9 @@
 //! The packets between a leader and its learners on the quorum port (spec: quorum 6). They are jute records without
 //! frames, one directly behind the other.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use zerocopy::big_endian::{I32, I64};
+use zerocopy::{Immutable, IntoBytes, transmute};
 
 use super::{Malformed, Reader, Writer};
 use crate::base::{AuthIds, Id, ServerId, SessionId, Xid, Zxid};
@@ -59,12 +61,14 @@ const KINDS: [PacketKind; 19] = [
 ];
 
 impl PacketKind {
+    #[inline]
     pub fn from_code(code: i32) -> PacketKind {
         let known = usize::try_from(code).ok().and_then(|code| KINDS.get(code.checked_sub(1)?));
         known.copied().unwrap_or(PacketKind::Unknown(code))
     }
 
     /// The number on the wire.
+    #[inline]
     pub fn code(self) -> i32 {
         match self {
             PacketKind::Unknown(code) => code,
@@ -81,6 +85,29 @@ pub struct Packet {
     pub data: Option<Bytes>,
     /// The identities of the client that sent a REQUEST; null in all other packets.
     pub auth: Option<AuthIds>,
+}
+
+/// The fields of a packet before its data.
+#[derive(IntoBytes, Immutable)]
+#[repr(C)]
+struct Head {
+    kind: I32,
+    zxid: I64,
+    data_bytes: I32,
+}
+
+impl Head {
+    #[inline(always)]
+    fn new(kind: PacketKind, zxid: Zxid, data_bytes: Option<usize>) -> Head {
+        Head { kind: kind.code().into(), zxid: zxid.0.into(), data_bytes: data_bytes.map_or(-1, |it| it as i32).into() }
+    }
+}
+
+#[derive(IntoBytes)]
+#[repr(C)]
+struct BareRecord {
+    head: Head,
+    null_identities: I32,
 }
 
 impl Packet {
@@ -101,16 +128,22 @@ impl Packet {
         Packet::write(out, self.kind, self.zxid, data.as_ref().map(std::slice::from_ref), self.auth.as_deref());
     }
 
+    /// The record of a packet without data and identities.
+    #[inline(always)]
+    pub fn bare_record(kind: PacketKind, zxid: Zxid) -> [u8; Packet::BARE_BYTES] {
+        transmute!(BareRecord { head: Head::new(kind, zxid, None), null_identities: I32::new(-1) })
+    }
+
     /// Appends the record of a packet with these fields. Its `data` is given in parts.
-    #[inline]
+    #[inline(always)]
     pub fn write(out: &mut Vec<u8>, kind: PacketKind, zxid: Zxid, data: Option<&[&[u8]]>, auth: Option<&[Id]>) {
         let data_bytes = data.map(|parts| parts.iter().map(|part| part.len()).sum::<usize>());
         out.reserve(16 + data_bytes.unwrap_or(0) + auth.map_or(4, ids_bytes));
+        out.extend_from_slice(Head::new(kind, zxid, data_bytes).as_bytes());
+        for part in data.unwrap_or_default() {
+            out.extend_from_slice(part);
+        }
         let w = &mut Writer(out);
-        w.i32(kind.code());
-        w.i64(zxid.0);
-        w.i32(data_bytes.map_or(-1, |bytes| bytes as i32));
-        data.into_iter().flatten().for_each(|part| w.0.extend_from_slice(part));
         let Some(auth) = auth else { return w.i32(-1) };
         w.i32(auth.len() as i32);
         for id in auth {
@@ -134,6 +167,7 @@ impl Packet {
 }
 
 /// The size of a client's identities in a packet.
+#[inline]
 pub fn ids_bytes(ids: &[Id]) -> usize {
     4 + ids.iter().map(|id| 8 + id.scheme.len() + id.id.len()).sum::<usize>()
 }
@@ -188,10 +222,12 @@ impl Forwarded {
     }
 
     /// Appends the whole REQUEST, for a client with these identities.
+    #[inline]
     pub fn write_packet(&self, out: &mut Vec<u8>, ids: &[Id]) {
         Packet::write(out, PacketKind::Request, Zxid::NONE, Some(&[&self.head(), &self.body]), Some(ids));
     }
 
+    #[inline]
     fn head(&self) -> [u8; 16] {
         let mut head = [0; 16];
         head[..8].copy_from_slice(&self.session.0.to_be_bytes());
@@ -202,9 +238,16 @@ impl Forwarded {
 
     /// The body shares the packet's memory.
     pub fn decode(data: &Bytes) -> Result<Forwarded, Malformed> {
-        let r = &mut Reader::new(data);
+        Forwarded::from_data(data.clone())
+    }
+
+    /// As [`Forwarded::decode`], without counting another reference to the memory.
+    #[inline]
+    pub fn from_data(mut data: Bytes) -> Result<Forwarded, Malformed> {
+        let r = &mut Reader::new(&data);
         let (session, cxid, op) = (SessionId(r.i64()?), Xid(r.i32()?), r.i32()?);
-        Ok(Forwarded { session, cxid, op, body: data.slice(16..) })
+        data.advance(16);
+        Ok(Forwarded { session, cxid, op, body: data })
     }
 }
 

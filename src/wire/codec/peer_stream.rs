@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
@@ -45,11 +46,33 @@ impl PacketStream {
     /// identities, and [`limits::PEER_IDENTITIES_MAX`] bounds their number. Identities beyond these limits are dropped:
     /// the client has fewer permissions then, but the link to its member goes on. An unknown type is no error: see
     /// [`PacketKind::Unknown`].
+    #[inline(always)]
     pub fn next(&mut self, field_bytes_max: usize) -> Result<Option<Packet>, Malformed> {
-        let mut front = match self.front.take().map_or_else(|| Front::find(&self.bytes, field_bytes_max), Ok) {
+        if self.front.is_some() {
+            return self.continue_front(field_bytes_max);
+        }
+        let mut front = match Front::find(&self.bytes, field_bytes_max) {
             Ok(front) => front,
             Err(lack) => return lack.to_be_awaited(),
         };
+        let auth = match front.auth {
+            None => None,
+            Some(start) => {
+                let Some((ids, length)) = self.identities.known_at(&self.bytes[start..], field_bytes_max) else {
+                    self.front = Some(front);
+                    return self.continue_front(field_bytes_max);
+                };
+                front.end = start + length;
+                Some(ids)
+            }
+        };
+        Ok(Some(Packet { kind: front.kind, zxid: front.zxid, data: self.take(front.end, front.data), auth }))
+    }
+
+    /// Reads the identities of the first packet as far as they have come.
+    #[inline(never)]
+    fn continue_front(&mut self, field_bytes_max: usize) -> Result<Option<Packet>, Malformed> {
+        let Some(mut front) = self.front.take() else { return Ok(None) };
         if let Err(lack) = front.read_identities(&mut self.bytes, field_bytes_max) {
             self.front = Some(front);
             return lack.to_be_awaited();
@@ -57,15 +80,43 @@ impl PacketStream {
         let Front { kind, zxid, data, auth, end, kept, .. } = front;
         let whole = kept.as_deref().unwrap_or(&self.bytes[..]);
         let auth = auth.map(|start| self.identities.of(&whole[start..end]));
-        let data = match (kept, data) {
-            (Some(kept), data) => data.map(|range| kept.slice(range)),
-            (None, Some(range)) => Some(self.bytes.split_to(end).freeze().slice(range)),
-            (None, None) => {
-                self.bytes.advance(end);
-                None
-            }
+        let data = match kept {
+            Some(kept) => data.map(|range| kept.slice(range)),
+            None => self.take(end, data),
         };
         Ok(Some(Packet { kind, zxid, data, auth }))
+    }
+
+    /// Removes a packet of `length` bytes, and returns its data.
+    #[inline(always)]
+    fn take(&mut self, length: usize, data: Option<Range<usize>>) -> Option<Bytes> {
+        let Some(range) = data else {
+            self.bytes.advance(length);
+            return None;
+        };
+        let mut packet = self.bytes.split_to(length).freeze();
+        packet.truncate(range.end);
+        packet.advance(range.start);
+        Some(packet)
+    }
+
+    /// Takes the next packets for as long as they are of this kind and have neither data nor identities, and gives
+    /// their zxids to `sink`. A batch of writes brings such a run of ACKs, and one of COMMITs.
+    #[inline]
+    pub fn take_run(&mut self, kind: PacketKind, mut sink: impl FnMut(Zxid)) {
+        if self.front.is_some() {
+            return;
+        }
+        let mut length = 0;
+        for record in self.bytes.as_chunks::<{ Packet::BARE_BYTES }>().0 {
+            let zxid = Zxid(i64::from_be_bytes(*record[4..].first_chunk().expect("a record has a zxid")));
+            if *record != Packet::bare_record(kind, zxid) {
+                break;
+            }
+            sink(zxid);
+            length += Packet::BARE_BYTES;
+        }
+        self.bytes.advance(length);
     }
 }
 
@@ -89,6 +140,7 @@ struct Front {
 
 impl Front {
     /// Reads everything before the identities. The cost does not depend on the length of the data.
+    #[inline(always)]
     fn find(bytes: &[u8], field_bytes_max: usize) -> Result<Front, Lack> {
         let mut partial = Partial::new(bytes, field_bytes_max);
         let kind = PacketKind::from_code(partial.i32()?);
@@ -126,24 +178,37 @@ impl Front {
 
 /// Decoded identities of clients, by their bytes. Every request carries identities, and most of them are the same few.
 #[derive(Debug, Default)]
-struct Identities(BTreeMap<Box<[u8]>, AuthIds>);
+struct Identities {
+    kept: BTreeMap<Arc<[u8]>, AuthIds>,
+    /// The kept vector that was used last. A client's pipelined requests follow each other.
+    last: Option<(Arc<[u8]>, AuthIds)>,
+}
 
 /// How many vectors of identities are kept, and the longest that is kept, in bytes.
 const KEPT_MAX: usize = 256;
 const KEPT_BYTES_MAX: usize = 256;
 
 impl Identities {
+    /// The identities and the length of the vector that `bytes` begin with, if it is the same as the last one.
+    #[inline(always)]
+    fn known_at(&self, bytes: &[u8], bytes_max: usize) -> Option<(AuthIds, usize)> {
+        let (vector, ids) = self.last.as_ref()?;
+        (vector.len() <= bytes_max && bytes.starts_with(vector)).then(|| (ids.clone(), vector.len()))
+    }
+
     /// Decodes a vector, or takes it from those that are kept. `vector` ends with a complete identity.
     fn of(&mut self, vector: &[u8]) -> AuthIds {
-        if let Some(known) = self.0.get(vector) {
-            return known.clone();
+        if let Some((known, ids)) = self.kept.get_key_value(vector) {
+            return self.last.insert((known.clone(), ids.clone())).1.clone();
         }
         let ids = decode_ids(vector);
-        if vector.len() <= KEPT_BYTES_MAX {
-            if self.0.len() >= KEPT_MAX {
-                self.0.clear();
+        // A vector whose last identities were dropped does not tell where its packet ends.
+        let is_whole = vector.starts_with(&(ids.len() as i32).to_be_bytes());
+        if is_whole && vector.len() <= KEPT_BYTES_MAX {
+            if self.kept.len() >= KEPT_MAX {
+                self.kept.clear();
             }
-            self.0.insert(vector.into(), ids.clone());
+            self.kept.insert(vector.into(), ids.clone());
         }
         ids
     }
@@ -201,6 +266,35 @@ mod tests {
                 }
             }
             assert_eq!(found, packets, "{step} bytes at a time");
+            assert!(stream.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_run_ends_before_any_other_packet_and_before_an_incomplete_one() {
+        let ack = |zxid| Packet::bare(PacketKind::Ack, Zxid(zxid));
+        let with_identities = Packet { auth: Some([].into()), ..ack(3) };
+        let with_data = Packet::with(PacketKind::Ack, Zxid(3), Bytes::new());
+        for other in [Packet::bare(PacketKind::Commit, Zxid(3)), with_data, with_identities] {
+            let (mut stream, mut zxids) = (PacketStream::default(), Vec::new());
+            [ack(1), ack(-2), other.clone(), ack(4)].iter().for_each(|packet| stream.push(&packet.to_bytes()));
+            stream.push(&ack(5).to_bytes()[..19]);
+            stream.take_run(PacketKind::Ack, |zxid| zxids.push(zxid.0));
+            assert_eq!((&zxids[..], stream.next(MAX)), (&[1, -2][..], Ok(Some(other))));
+            stream.take_run(PacketKind::Ack, |zxid| zxids.push(zxid.0));
+            assert_eq!((&zxids[..], stream.len()), (&[1, -2, 4][..], 19));
+        }
+    }
+
+    /// With a low limit, even a short vector loses identities.
+    #[test]
+    fn the_same_identities_again_give_the_same_packet() {
+        let ids: AuthIds = ["::1", "::2", "::3"].map(|ip| Id::new("ip", ip)).into();
+        let packet = Packet { auth: Some(ids.clone()), ..request("", b"data") };
+        let mut stream = PacketStream::default();
+        for (limit, count) in [[(MAX, 3); 4], [(20, 1); 4], [(MAX, 3); 4]].concat() {
+            stream.push(&packet.to_bytes());
+            assert_eq!(stream.next(limit), Ok(Some(Packet { auth: Some(ids[..count].into()), ..packet.clone() })));
             assert!(stream.is_empty());
         }
     }
@@ -269,11 +363,11 @@ mod tests {
         assert!(std::sync::Arc::ptr_eq(&one, &again));
         for id in 0..3 * KEPT_MAX {
             assert_eq!(*identities.of(&vector(id)), [Id::new("ip", &id.to_string())]);
-            assert!(identities.0.len() <= KEPT_MAX);
+            assert!(identities.kept.len() <= KEPT_MAX);
         }
         let long = request(&"x".repeat(KEPT_BYTES_MAX), b"").to_bytes().slice(16..);
-        let before = identities.0.len();
+        let before = identities.kept.len();
         assert_eq!(identities.of(&long).len(), 1);
-        assert_eq!(identities.0.len(), before);
+        assert_eq!(identities.kept.len(), before);
     }
 }

@@ -228,6 +228,7 @@ impl Txn<'_> {
         }
     }
 
+    #[inline(always)]
     fn decode_borrowed<'b>(code: i32, r: &mut Reader<'b>) -> Result<Txn<'b>, Malformed> {
         Ok(match OpCode::from_i32(code) {
             Some(OpCode::Create | OpCode::Create2) => {
@@ -255,21 +256,7 @@ impl Txn<'_> {
             Some(OpCode::Reconfig) => Txn::Reconfig { path: r.string()?, data: data(r)?, version: r.i32()? },
             Some(OpCode::SetAcl) => Txn::SetAcl { path: r.string()?, acl: acl(r)?, version: r.i32()? },
             Some(OpCode::Check) => Txn::Check { path: r.string()?, version: r.i32()? },
-            Some(OpCode::Multi) => {
-                let count = r.count()?.unwrap_or(0);
-                let mut ops = Vec::with_capacity(count.min(r.rest().len() / 8));
-                for _ in 0..count {
-                    let code = r.i32()?;
-                    let body = r.buffer()?.unwrap_or_default();
-                    ops.push(match code {
-                        // A failed operation may still have the bytes of its original record (ZOOKEEPER-4607).
-                        -1 => Txn::Error { code: Reader::new(body).i32().unwrap_or(0) },
-                        14 => return Err(Malformed("multi inside a multi")),
-                        _ => Txn::decode_borrowed(code, &mut Reader::new(body))?,
-                    });
-                }
-                Txn::Multi(ops)
-            }
+            Some(OpCode::Multi) => Txn::Multi(Txn::decode_operations(r)?),
             Some(OpCode::CreateSession) => Txn::CreateSession { timeout_ms: r.i32()? },
             Some(OpCode::CloseSession) => {
                 // Behind the header come a list of paths, or nothing, or only a digest (from a server that writes no
@@ -281,6 +268,23 @@ impl Txn<'_> {
             Some(OpCode::Error) => Txn::Error { code: r.i32()? },
             _ => return Err(Malformed("unknown transaction type")),
         })
+    }
+
+    #[inline(never)]
+    fn decode_operations<'b>(r: &mut Reader<'b>) -> Result<Vec<Txn<'b>>, Malformed> {
+        let count = r.count()?.unwrap_or(0);
+        let mut ops = Vec::with_capacity(count.min(r.rest().len() / 8));
+        for _ in 0..count {
+            let code = r.i32()?;
+            let body = r.buffer()?.unwrap_or_default();
+            ops.push(match code {
+                // A failed operation may still have the bytes of its original record (ZOOKEEPER-4607).
+                -1 => Txn::Error { code: Reader::new(body).i32().unwrap_or(0) },
+                14 => return Err(Malformed("multi inside a multi")),
+                _ => Txn::decode_borrowed(code, &mut Reader::new(body))?,
+            });
+        }
+        Ok(ops)
     }
 
     /// The same transaction, without borrowed parts.
@@ -336,6 +340,7 @@ struct DigestRecord {
 const HEADER_BYTES: usize = size_of::<HeaderRecord>();
 const DIGEST_BYTES: usize = size_of::<DigestRecord>();
 
+#[inline]
 fn data<'a>(r: &mut Reader<'a>) -> Result<Option<Cow<'a, [u8]>>, Malformed> {
     Ok(r.buffer()?.map(Cow::Borrowed))
 }
@@ -381,6 +386,7 @@ pub fn births(payload: &[u8]) -> i64 {
 
 /// The first field of an encoded entry, which is a path in most types of transactions. The type is not checked: for
 /// other types the result has no meaning.
+#[inline]
 pub fn first_path(payload: &[u8]) -> Option<&[u8]> {
     super::request::first_path(payload.get(HEADER_BYTES..)?)
 }
@@ -395,6 +401,7 @@ pub fn expired_session(payload: &[u8]) -> Option<SessionId> {
 /// Decodes the payload of a log entry. It has a digest if there are enough bytes for one behind the body.
 ///
 /// Errors: [`Malformed`], also for an unknown type. ZooKeeper cannot load a log with one either.
+#[inline]
 pub fn decode(payload: &[u8]) -> Result<Entry<'_>, Malformed> {
     let r = &mut Reader::new(payload);
     let (session, cxid) = (SessionId(r.i64()?), Xid(r.i32()?));

@@ -120,17 +120,20 @@ impl Leader {
 }
 
 /// One packet of this kind for each proposal.
+#[inline(always)]
 fn encode<'a>(
     chunks: &mut Chunks,
     kind: PacketKind,
-    proposals: impl Iterator<Item = &'a Outstanding> + Clone,
+    proposals: impl ExactSizeIterator<Item = &'a Outstanding> + Clone,
 ) -> Bytes {
-    let data = |proposal: &'a Outstanding| (kind != PacketKind::Commit).then_some(&proposal.record[..]);
     chunks.bytes(|out| {
-        out.reserve(proposals.clone().map(|proposal| Packet::BARE_BYTES + data(proposal).map_or(0, <[u8]>::len)).sum());
-        proposals.for_each(|proposal| {
-            Packet::write(out, kind, proposal.zxid, data(proposal).as_ref().map(std::slice::from_ref), None)
-        });
+        if kind == PacketKind::Commit {
+            out.reserve(proposals.len() * Packet::BARE_BYTES);
+            proposals.for_each(|it| out.extend_from_slice(&Packet::bare_record(PacketKind::Commit, it.zxid)));
+        } else {
+            out.reserve(proposals.clone().map(|it| Packet::BARE_BYTES + it.record.len()).sum());
+            proposals.for_each(|it| Packet::write(out, kind, it.zxid, Some(&[&it.record]), None));
+        }
     })
 }
 

@@ -61,6 +61,14 @@ impl Leader {
             PacketKind::Ack => {
                 learner.acked = learner.acked.max(packet.zxid);
                 learner.is_ringkeeper |= packet.data.as_deref() == Some(succession::MARK);
+                if learner.stage == LinkStage::Live {
+                    let highest = learner.take_acks();
+                    if highest > self.last_proposed.max(epoch_zxid) {
+                        return Err(LearnerFault::AckAhead);
+                    }
+                    learner.acked = learner.acked.max(highest);
+                }
+                return Ok(());
             }
             succession::PREPARE if learner.stage == LinkStage::Live => {
                 out.push(LeaderEffect::Prepared { successor: learner.server });

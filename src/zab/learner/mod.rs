@@ -20,7 +20,6 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Id, Instant, ServerId, SessionId, Zxid};
-use ringkeeper_wire::codec::Chunks;
 use ringkeeper_wire::codec::lease::{DURABLE, Terms};
 use ringkeeper_wire::codec::peer::{
     AckEpoch, Activate, Forwarded, LeaderInfo, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind, Revalidate,
@@ -180,7 +179,6 @@ pub struct Learner {
     timeout: LeaderTimeout,
     stage_since: Instant,
     input: PacketStream,
-    requests: Chunks,
     /// The last transaction received, in order.
     last: Zxid,
     /// Proposals that are logged or being logged, and not acknowledged yet.
@@ -227,7 +225,6 @@ impl Learner {
             timeout: LeaderTimeout::new(sync_ms, now),
             stage_since: now,
             input: PacketStream::default(),
-            requests: Chunks::default(),
             last: summary.last,
             unacked: VecDeque::new(),
             durable: summary.last,
@@ -332,6 +329,7 @@ impl Learner {
         }
     }
 
+    #[inline(always)]
     fn on_packet(&mut self, packet: Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         match (self.stage, packet.kind) {
             (LearnerStage::Registering, PacketKind::LeaderInfo) => self.on_leader_info(&packet, now, out),
@@ -373,6 +371,7 @@ impl Learner {
             (_, PacketKind::Proposal | PacketKind::Inform) => self.on_record(packet, out),
             (_, PacketKind::Commit) => {
                 out.push(LearnerEffect::Commit { zxid: packet.zxid });
+                self.input.take_run(PacketKind::Commit, |zxid| out.push(LearnerEffect::Commit { zxid }));
                 Ok(())
             }
             (_, PacketKind::CommitAndActivate | PacketKind::InformAndActivate) => self.on_activate(&packet, now, out),
@@ -381,6 +380,7 @@ impl Learner {
     }
 
     /// COMMITANDACTIVATE or INFORMANDACTIVATE: the commit of a reconfiguration.
+    #[inline(never)]
     fn on_activate(&mut self, packet: &Packet, now: Instant, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         let Activate { designated, payload } = packet.require_data().and_then(Activate::decode)?;
         out.push(LearnerEffect::Designated { leader: designated });
@@ -392,6 +392,7 @@ impl Learner {
     }
 
     /// A packet that is no part of the lineage.
+    #[inline(never)]
     fn on_service_packet(
         &mut self,
         packet: &Packet,
@@ -464,6 +465,7 @@ impl Learner {
         self.unacked.clear();
     }
 
+    #[inline(never)]
     fn on_leader_info(
         &mut self,
         packet: &Packet,
@@ -528,6 +530,7 @@ impl Learner {
     }
 
     /// PROPOSAL or INFORM.
+    #[inline(always)]
     fn on_record(&mut self, packet: Packet, out: &mut Vec<LearnerEffect>) -> Result<(), LeaderFault> {
         if self.stage < LearnerStage::Syncing {
             return Err(LeaderFault::EarlyRecord(packet.kind));
@@ -583,14 +586,13 @@ impl Learner {
         if self.stage < LearnerStage::Ready {
             return;
         }
-        let mut bytes = Vec::new();
-        while self.unacked.front().is_some_and(|zxid| *zxid <= self.durable) {
-            let zxid = self.unacked.pop_front().expect("seen above");
-            // Proposals of an earlier epoch came with the synchronization. The leader expects no ACK for them.
-            if Epoch::of(zxid) == self.epoch {
-                Packet::bare(PacketKind::Ack, zxid).encode(&mut bytes);
-            }
+        let count = self.unacked.partition_point(|zxid| *zxid <= self.durable);
+        let mut bytes = Vec::with_capacity(count * Packet::BARE_BYTES);
+        // Proposals of an earlier epoch came with the synchronization. The leader expects no ACK for them.
+        for zxid in self.unacked.range(..count).filter(|zxid| Epoch::of(**zxid) == self.epoch) {
+            bytes.extend_from_slice(&Packet::bare_record(PacketKind::Ack, *zxid));
         }
+        self.unacked.drain(..count);
         if !bytes.is_empty() {
             out.push(LearnerEffect::Send { bytes: bytes.into() });
         }
@@ -614,7 +616,9 @@ impl Learner {
 
     /// Forwards a client's request that only the leader can order.
     pub fn forward(&mut self, request: &Forwarded, ids: &[Id], out: &mut Vec<LearnerEffect>) {
-        out.push(LearnerEffect::Send { bytes: self.requests.bytes(|out| request.write_packet(out, ids)) });
+        let mut packet = Vec::new();
+        request.write_packet(&mut packet, ids);
+        out.push(LearnerEffect::Send { bytes: packet.into() });
     }
 
     /// Asks the leader whether the session that a client wants to resume is alive.

@@ -139,6 +139,17 @@ pub(crate) struct LearnerLink {
 }
 
 impl LearnerLink {
+    /// Takes the plain ACKs that come next, and returns the highest zxid of them. An ACK covers all earlier proposals,
+    /// so the others add nothing.
+    pub(crate) fn take_acks(&mut self) -> Zxid {
+        let mut highest = Zxid::NONE;
+        self.input.take_run(PacketKind::Ack, |zxid| {
+            highest = highest.max(zxid);
+            self.traffic.received += 1;
+        });
+        highest
+    }
+
     pub(super) fn new(from: IpAddr, now: Instant) -> LearnerLink {
         LearnerLink {
             server: ServerId(-1),

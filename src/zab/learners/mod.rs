@@ -206,6 +206,7 @@ impl Learners {
         self.links.get(&link)
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, link: LinkId) -> Option<&mut LearnerLink> {
         self.links.get_mut(&link)
     }
@@ -276,6 +277,7 @@ impl Learners {
     }
 
     /// The next complete packet. A malformed one costs the link.
+    #[inline(always)]
     pub(super) fn next_packet<E: From<MasterEffect>>(&mut self, link: LinkId, out: &mut Vec<E>) -> Option<Packet> {
         let learner = self.links.get_mut(&link)?;
         // Until a learner has acknowledged NEWLEADER, it needs only short fields.
@@ -301,6 +303,7 @@ impl Learners {
     }
 
     /// Handles the packets that a leader and an observer master treat alike. An error costs the link.
+    #[inline(always)]
     pub(super) fn on_packet<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
@@ -322,7 +325,7 @@ impl Learners {
             }
             PacketKind::Request => {
                 let data = packet.data.ok_or(LearnerFault::EmptyRequest)?;
-                let request = Forwarded::decode(&data)?;
+                let request = Forwarded::from_data(data)?;
                 out.push(MasterEffect::Request { link, request, ids: packet.auth.unwrap_or_default() }.into());
             }
             ASK => {

@@ -22,6 +22,7 @@ pub struct ReleaseQueue {
 }
 
 impl ReleaseQueue {
+    #[inline(always)]
     pub fn push(&mut self, entry: Entry) {
         self.entries.push_back(entry);
     }
@@ -39,8 +40,11 @@ impl ReleaseQueue {
 
     /// The entries that may leave when everything up to `committed` is committed.
     pub fn take(&mut self, committed: Zxid) -> Option<Arc<[Entry]>> {
+        if self.entries.front()?.zxid > committed {
+            return None;
+        }
         let held = self.unconfirmed.front().copied().unwrap_or(usize::MAX);
-        let ready = self.entries.iter().take(held).take_while(|entry| entry.zxid <= committed).count();
+        let ready = self.entries.partition_point(|entry| entry.zxid <= committed).min(held);
         if ready == 0 {
             return None;
         }

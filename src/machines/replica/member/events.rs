@@ -42,18 +42,21 @@ pub struct Context<'a> {
 }
 
 impl Member {
-    /// Runs `handler`, and then all steps that follow from it.
+    /// Runs `handler` and all steps that follow from it, and then shows the shards what has been committed.
     #[inline]
     fn handle<R>(&mut self, turn: &mut Turn<'_>, handler: impl FnOnce(&mut Member, &mut Context<'_>) -> R) -> R {
         let mut steps = self.steps.0.take().expect("no handler begins another event");
         let cx = &mut Context { core: turn.core, now: turn.now, out: turn.out, steps: &mut steps };
         let result = handler(self, cx);
-        self.drain(cx);
+        if !cx.steps.is_empty() {
+            self.drain(cx);
+        }
+        cx.core.release(cx.out);
         self.steps.0 = Some(steps);
         result
     }
 
-    /// Carries out steps until none is left, and then shows the shards what has been committed.
+    /// Carries out steps until none is left.
     fn drain(&mut self, cx: &mut Context<'_>) {
         while let Some(step) = cx.steps.pop(&cx.core.tree) {
             match step {
@@ -73,7 +76,6 @@ impl Member {
                 }
             }
         }
-        cx.core.release(cx.out);
     }
 
     /// Mail from a shard. Batches are formed in [`Member::on_turn_end`].
@@ -241,8 +243,9 @@ impl Member {
                 member.leave_role(departure, cx);
             }
         });
-        // Followers first, so that their disks write while ours does.
+        // Other members first, so that their disks write while ours does.
         self.handle(turn, |member, cx| {
+            cx.steps.send_requests();
             if let Some(mut master) = member.role.master() {
                 master.send_proposals(cx);
             }

@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use ringkeeper_state::tree::{PREFETCHED, Tree};
-use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::base::{Id, LinkId, Zxid};
+use ringkeeper_wire::codec::peer::Forwarded;
 use ringkeeper_wire::codec::{request, txn};
 use ringkeeper_zab::{ElectionEffect, LeaderEffect, LearnerEffect, MasterEffect, MeshEffect};
 
@@ -53,20 +54,27 @@ pub struct IdleSteps(pub Option<Box<Steps>>);
 
 impl Default for IdleSteps {
     fn default() -> IdleSteps {
-        let steps =
-            Steps { queue: VecDeque::new(), prefetched: 0, leader_effects: Vec::new(), learner_effects: Vec::new() };
-        IdleSteps(Some(Box::new(steps)))
+        IdleSteps(Some(Box::default()))
     }
 }
 
 /// A queue of so many steps comes from several writes, so prefetching pays.
 const PREFETCH_STEPS_MIN: usize = 8;
 
+/// Forwarded requests are sent as soon as they have so many bytes. It is a small part of a link's window (rule L8).
+const REQUEST_BYTES_MAX: usize = 32 << 10;
+
 /// First in, first out: a step that follows from another one comes after everything that was queued before it.
+#[derive(Default)]
 pub struct Steps {
     queue: VecDeque<Step>,
     /// For so many of the next steps the znodes have been prefetched.
     prefetched: usize,
+    /// The packets of the requests that were forwarded since the learner's last effect. Unlike the steps, they stay
+    /// from one event to the next, so that the requests of a turn are sent in one piece.
+    requests: Vec<u8>,
+    /// The length of the last such piece. Under steady load the next one is alike.
+    last_request_bytes: usize,
     /// Buffers, empty between two calls, kept for their capacity.
     leader_effects: Vec<LeaderEffect>,
     learner_effects: Vec<LearnerEffect>,
@@ -82,8 +90,32 @@ impl Steps {
 
     pub fn learner<R>(&mut self, call: impl FnOnce(&mut Vec<LearnerEffect>) -> R) -> R {
         let result = call(&mut self.learner_effects);
-        self.queue.extend(self.learner_effects.drain(..).map(Step::Learner));
+        if !self.learner_effects.is_empty() {
+            self.send_requests();
+            self.queue.extend(self.learner_effects.drain(..).map(Step::Learner));
+        }
         result
+    }
+
+    /// Forwards a request to the leader, before all later effects of the learner and at the latest when the turn ends.
+    #[inline]
+    pub fn forward(&mut self, request: &Forwarded, ids: &[Id]) {
+        if self.requests.is_empty() {
+            self.requests.reserve(2 * self.last_request_bytes.min(REQUEST_BYTES_MAX));
+        }
+        request.write_packet(&mut self.requests, ids);
+        if self.requests.len() >= REQUEST_BYTES_MAX {
+            self.send_requests();
+        }
+    }
+
+    /// Makes a step of the requests that were forwarded.
+    pub fn send_requests(&mut self) {
+        if !self.requests.is_empty() {
+            self.last_request_bytes = self.requests.len();
+            let bytes = std::mem::take(&mut self.requests).into();
+            self.queue.push_back(Step::Learner(LearnerEffect::Send { bytes }));
+        }
     }
 
     pub fn master<R>(&mut self, call: impl FnOnce(&mut Vec<MasterEffect>) -> R) -> R {
@@ -112,6 +144,7 @@ impl Steps {
     /// Takes out the steps of the role that ends. Bytes for its links still leave, and commits are still carried out:
     /// returns those, oldest first. Its other steps are dropped.
     pub fn end_role(&mut self) -> impl Iterator<Item = LastStep> + use<> {
+        self.send_requests();
         let (of_role, others): (VecDeque<Step>, _) = self.queue.drain(..).partition(Step::is_of_role);
         self.queue = others;
         of_role.into_iter().filter_map(|step| match step {
@@ -123,9 +156,35 @@ impl Steps {
         })
     }
 
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
     /// Whether a commit is among the steps.
     pub fn has_commits(&self) -> bool {
         self.queue.iter().any(|step| matches!(step, Step::Leader(LeaderEffect::Commit { .. })))
+    }
+
+    /// The next step, if it is a learner's commit. A batch of writes brings a run of them.
+    #[inline]
+    pub fn pop_learners_commit(&mut self) -> Option<Zxid> {
+        let &Step::Learner(LearnerEffect::Commit { zxid }) = self.queue.front()? else { return None };
+        // It owns no memory, and dropping it would take a call.
+        std::mem::forget(self.queue.pop_front());
+        self.prefetched = self.prefetched.saturating_sub(1);
+        Some(zxid)
+    }
+
+    /// The same for a leader's commit.
+    #[inline]
+    pub fn pop_leaders_commit(&mut self) -> Option<(Zxid, Bytes)> {
+        let Step::Leader(LeaderEffect::Commit { zxid, record }) = self.queue.front_mut()? else { return None };
+        let commit = (*zxid, std::mem::take(record));
+        // Without its record it owns no memory.
+        std::mem::forget(self.queue.pop_front());
+        self.prefetched = self.prefetched.saturating_sub(1);
+        Some(commit)
     }
 
     /// The next step. The znodes of a long queue's steps are fetched from `tree` together.

@@ -1,7 +1,7 @@
 //! The way of a write, such as a `setData` that a client sends to a follower. The methods stand in this order.
 //!
 //! 1. Follower: a shard submits the request, and its session is checked.
-//! 2. Follower: the request goes to the leader as REQUEST, and is remembered until its transaction comes.
+//! 2. Follower: the request is remembered until its transaction comes. The turn's requests go to the leader as REQUESTs.
 //! 3. Leader: checks that this follower may speak for the session.
 //! 4. Leader: makes a transaction of the request, applies it to its tree, and logs it.
 //! 5. Leader: at the end of the turn, sends it to all followers as PROPOSAL.
@@ -124,7 +124,7 @@ impl LeadHandler<'_> {
             return core.refuse(&submit, ErrorCode::Unimplemented, now);
         };
         let submit = remote_submit(session, cxid, op, body, ids);
-        let lives = core.sessions.table.contains(session) && !core.sessions.table.is_closing(session);
+        let lives = core.sessions.table.is_open(session);
         if op == OpCode::Error {
             // An observer master has found that the client has left its observer (`FollowHandler::relay`). It may not
             // know yet that the session has ended.
@@ -257,13 +257,14 @@ impl FollowHandler<'_> {
         record: Bytes,
         cx: &mut Context<'_>,
     ) -> Result<Option<SessionId>, Departure> {
-        let txn::Entry { header, txn, digest } =
-            txn::decode(&record).map_err(|malformed| bad_proposal(zxid, malformed.0))?;
+        let decoded = txn::decode(&record);
+        let &txn::Entry { ref header, ref txn, digest } =
+            decoded.as_ref().map_err(|malformed| bad_proposal(zxid, malformed.0))?;
         if header.zxid != zxid {
             return Err(bad_proposal(zxid, &format!("it carries zxid {}", header.zxid)));
         }
         let mut changes = Changes::new();
-        let mut answer = self.apply_and_answer(&header, &txn, &mut changes, cx.core);
+        let mut answer = self.apply_and_answer(header, txn, &mut changes, cx.core);
         if let Some(Answer { to, kind: AnswerKind::Hangup }) = answer {
             self.clients.moves.on_write_unanswered(header.session, to, cx.core);
         }
@@ -274,7 +275,7 @@ impl FollowHandler<'_> {
             DigestCheck::Accepted => {}
             DigestCheck::Tolerated => {
                 let mut encoded = Vec::new();
-                txn::encode(&mut encoded, &header, &txn, None);
+                txn::encode(&mut encoded, header, txn, None);
                 without_digest = Some(encoded);
             }
             DigestCheck::Disputed => {
@@ -286,20 +287,20 @@ impl FollowHandler<'_> {
 
         // What the transaction changes beside the tree: sessions, and the list of servers.
         let mut upgraded = None;
-        match txn {
+        match *txn {
             Txn::CreateSession { timeout_ms } => {
-                self.on_session_opened(&header, timeout_ms, answer.as_ref(), cx);
+                self.on_session_opened(header, timeout_ms, answer.as_ref(), cx);
                 upgraded = self.clients.finish_upgrade(header.session, cx.core).then_some(header.session);
             }
             // A client that has closed its session is answered. One whose session has expired is disconnected.
             Txn::CloseSession { .. } => {
-                let hang_up = self.on_session_closed(&header, cx.core);
+                let hang_up = self.on_session_closed(header, cx.core);
                 answer = answer.or(hang_up);
             }
             Txn::Reconfig { .. } => self.ensemble.on_view_logged(Some(self.following), cx),
             // A move is logged as this error (rule O2).
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
-                answer = self.on_session_moved(&header, cx.core).or(answer);
+                answer = self.on_session_moved(header, cx.core).or(answer);
             }
             // A createSession has the cxid 0: the leader has refused to open the session.
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.following.take_opening(header.session),
@@ -307,7 +308,7 @@ impl FollowHandler<'_> {
         }
         cx.core.waiting.push(Entry { zxid, changes, answer });
 
-        drop(txn); // It borrows `record`, which is logged now.
+        drop(decoded); // It borrows `record`, which is logged now.
         let record = without_digest.map_or(record, Bytes::from);
         cx.core.zxids.proposed = zxid;
         cx.core.tree.checkpoint(zxid);
@@ -366,8 +367,20 @@ impl FollowHandler<'_> {
         Ok(())
     }
 
-    /// (9) `zxid` is committed.
+    /// (9) The leader's COMMIT of `first`, and those that directly follow it.
     #[inline]
+    pub fn on_commit_packets(&mut self, first: Zxid, cx: &mut Context<'_>) -> Result<(), Departure> {
+        let mut next = Some(first);
+        while let Some(zxid) = next {
+            cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
+            self.on_commit(zxid, cx)?;
+            next = cx.steps.pop_learners_commit();
+        }
+        Ok(())
+    }
+
+    /// (9) `zxid` is committed.
+    #[inline(always)]
     pub fn on_commit(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), Departure> {
         let designated = self.following.take_designated();
         if !self.following.advance_committed(zxid) {

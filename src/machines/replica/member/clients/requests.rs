@@ -10,8 +10,11 @@
 //! What is `Sent` when the member is in an epoch again was never ordered, and is submitted anew (`hold.rs`).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::num::NonZeroU64;
 
+use hashbrown::hash_map::Entry as MapEntry;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Submit};
+use ringkeeper_state::session::SessionMap;
 use ringkeeper_wire::base::{ErrorCode, LinkId, Origin, SessionId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::marks::mark;
@@ -90,6 +93,15 @@ pub struct Entry {
     pub id: RequestId,
     pub state: State,
     pub request: Request,
+    /// While this is an unanswered write: the session's next one.
+    next_write: Option<NonZeroU64>,
+}
+
+/// The ends of the list of a session's unanswered writes, which [`Entry::next_write`] links.
+#[derive(Clone, Copy)]
+struct Writes {
+    oldest: RequestId,
+    newest: RequestId,
 }
 
 /// Finished entries after an unfinished one are swept out when the table has doubled, and is at least so long.
@@ -102,7 +114,8 @@ pub struct Requests {
     /// The length of `entries` after the last sweep.
     swept_len: usize,
     // Indexes of what the leader has yet to answer. Zab's packets carry no id: each queue is answered in its order.
-    writes: BTreeMap<SessionId, VecDeque<RequestId>>,
+    writes: SessionMap<Writes>,
+    write_count: usize,
     handshakes: BTreeMap<SessionId, VecDeque<RequestId>>,
     syncs: VecDeque<RequestId>,
 }
@@ -119,7 +132,7 @@ pub fn sync_answer(sync: &Submit) -> Answer {
 
 /// The index of an entry. Ids are consecutive, so it is found by counting back from the last entry. Only where a sweep
 /// has left gaps does it take a search.
-#[inline]
+#[inline(always)]
 fn place_of(entries: &VecDeque<Entry>, id: RequestId) -> usize {
     let guess = entries.back().map_or(0, |last| (entries.len() - 1).saturating_sub((last.id - id) as usize));
     if entries[guess].id == id { guess } else { entries.binary_search_by_key(&id, |it| it.id).expect("it is indexed") }
@@ -144,11 +157,21 @@ impl Requests {
         let id = self.last_id;
         match (&request, state) {
             (_, State::Ordered(..) | State::Proposed(_) | State::Done) => {}
-            (Request::Write(write, _), _) => self.writes.entry(write.session).or_default().push_back(id),
+            (Request::Write(write, _), _) => self.link_write(write.session, id),
             (Request::Handshake(it), _) => self.handshakes.entry(it.session).or_default().push_back(id),
             _ => self.syncs.push_back(id), // A client's or an observer's sync: `Closed` is always `Done`.
         }
-        self.entries.push_back(Entry { id, state, request });
+        self.entries.push_back(Entry { id, state, request, next_write: None });
+    }
+
+    #[inline]
+    fn link_write(&mut self, session: SessionId, id: RequestId) {
+        self.write_count += 1;
+        let writes = self.writes.entry(session).or_insert(Writes { oldest: id, newest: id });
+        let before = std::mem::replace(&mut writes.newest, id);
+        if before != id {
+            self.get_mut(before).next_write = NonZeroU64::new(id);
+        }
     }
 
     fn get(&self, id: RequestId) -> &Entry {
@@ -164,16 +187,20 @@ impl Requests {
     /// The session's oldest unanswered write, if it has this xid. The caller gives it its next state.
     #[inline]
     pub fn take_write(&mut self, session: SessionId, xid: Xid) -> Option<&mut Entry> {
-        let queue = self.writes.get_mut(&session)?;
-        let place = place_of(&self.entries, queue[0]);
+        if self.write_count == 0 {
+            return None;
+        }
+        let MapEntry::Occupied(mut writes) = self.writes.entry(session) else { return None };
+        let place = place_of(&self.entries, writes.get().oldest);
         let entry = &mut self.entries[place];
         if !matches!(&entry.request, Request::Write(write, _) if write.xid == xid) {
             return None;
         }
-        queue.pop_front();
-        if queue.is_empty() {
-            self.writes.remove(&session);
+        match entry.next_write.take() {
+            Some(next) => writes.get_mut().oldest = next.get(),
+            None => _ = writes.remove(),
         }
+        self.write_count -= 1;
         Some(entry)
     }
 
@@ -219,8 +246,12 @@ impl Requests {
 
     /// The session is closed: no more transactions of it will come.
     pub fn forget_writes(&mut self, session: SessionId) {
-        for id in self.writes.remove(&session).unwrap_or_default() {
-            self.get_mut(id).state = State::Done;
+        let mut next = self.writes.remove(&session).map(|writes| writes.oldest);
+        while let Some(id) = next {
+            self.write_count -= 1;
+            let entry = self.get_mut(id);
+            entry.state = State::Done;
+            next = entry.next_write.take().map(NonZeroU64::get);
         }
     }
 
@@ -381,6 +412,6 @@ impl Requests {
 
     /// How many forwarded requests are unanswered, for the operator.
     pub fn outstanding_count(&self) -> usize {
-        self.writes.values().map(VecDeque::len).sum::<usize>() + self.syncs.len()
+        self.write_count + self.syncs.len()
     }
 }

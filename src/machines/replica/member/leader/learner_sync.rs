@@ -90,6 +90,7 @@ impl LearnerSync {
         self.uncommitted.pop_front_if(|(first, _)| *first == zxid).map(|(_, record)| record)
     }
 
+    #[inline(always)]
     pub fn push_committed(&mut self, zxid: Zxid, record: Bytes) {
         self.committed_log.push(zxid, record);
     }

@@ -9,6 +9,7 @@ pub mod learner_sync;
 pub mod rejoins;
 mod sessions;
 
+use std::iter::{from_fn, once};
 use std::net::IpAddr;
 
 use ringkeeper_state::mail::metrics::Counter;
@@ -94,7 +95,11 @@ impl Member {
             }
             LeaderEffect::Prepared { successor } => self.epoch_change.on_successor_prepared(successor, cx.now.mono),
             LeaderEffect::Established { epoch } => self.on_established(Epoch(epoch), cx),
-            LeaderEffect::Commit { zxid, record } => on_quorum(zxid, record, &mut self.learner_sync, cx.core),
+            LeaderEffect::Commit { zxid, record } => {
+                for (zxid, record) in once((zxid, record)).chain(from_fn(|| cx.steps.pop_leaders_commit())) {
+                    on_quorum(zxid, record, &mut self.learner_sync, cx.core);
+                }
+            }
             LeaderEffect::Confirmed => cx.core.waiting.confirm(),
             LeaderEffect::AskOracle => cx.out.peer.push(PeerEffect::AskOracle),
             LeaderEffect::Disloyal => cx.core.telemetry.metrics.count(Counter::QuitLeadingDueToDisloyalVoter),

@@ -57,7 +57,7 @@ impl Requests {
                 // Lent to the packet: a clone would cost an atomic operation.
                 let body = std::mem::take(&mut submit.body);
                 let forwarded = Forwarded { session: submit.session, cxid: submit.xid, op: op.code(), body };
-                cx.steps.learner(|out| learner.forward(&forwarded, &submit.ids, out));
+                cx.steps.forward(&forwarded, &submit.ids);
                 submit.body = forwarded.body;
             }
             Request::Handshake(handshake) => {
@@ -79,7 +79,7 @@ impl FollowHandler<'_> {
     pub fn relay(&mut self, link: LinkId, mut request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
         if request.op == OpCode::Sync.code() {
             self.clients.requests.push(Request::ObserverSync(link), State::Sent);
-            return cx.steps.learner(|out| self.following.learner.forward(&request, &ids, out));
+            return cx.steps.forward(&request, &ids);
         }
         let session = request.session;
         let has_session = self.claim_for_observer(session, link, cx.core);
@@ -97,7 +97,7 @@ impl FollowHandler<'_> {
         if is_creation {
             self.following.note_opening(session, link);
         }
-        cx.steps.learner(|out| self.following.learner.forward(&request, &ids, out));
+        cx.steps.forward(&request, &ids);
     }
 
     /// Returns whether the observer on `link` may speak for the session. If the observer had the session on an earlier
@@ -120,7 +120,7 @@ impl FollowHandler<'_> {
         core: &mut Core,
     ) -> Option<Answer> {
         let &TxnHeader { session, cxid, zxid, .. } = header;
-        let Some(Entry { id, state, request: Request::Write(write, refusal) }) =
+        let Some(Entry { id, state, request: Request::Write(write, refusal), .. }) =
             self.clients.requests.take_write(session, cxid)
         else {
             core.writers.on_proposed(session, zxid, None, &core.settings.rules.auth);

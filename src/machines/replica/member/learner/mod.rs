@@ -123,10 +123,7 @@ impl Member {
                     self.resume_handshakes(upgraded, cx);
                 }
             }
-            LearnerEffect::Commit { zxid } => {
-                cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
-                handler.on_commit(zxid, cx)?;
-            }
+            LearnerEffect::Commit { zxid } => handler.on_commit_packets(zxid, cx)?,
             LearnerEffect::Inform { zxid, record } => {
                 let upgraded = handler.on_proposal(zxid, record, cx)?;
                 handler.on_commit(zxid, cx)?;
