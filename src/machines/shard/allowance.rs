@@ -7,11 +7,6 @@
 //! Each shard is guaranteed an even share, and may borrow what the others leave: one client may hold most of the
 //! watches.
 
-use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
-
-use ringkeeper_state::listings::NameExchange;
 use ringkeeper_state::mail::metrics::{Limit, Metrics};
 use ringkeeper_state::watch::{Mode, WatchTable};
 pub use ringkeeper_wire::base::Allowance;
@@ -22,62 +17,88 @@ use super::conn::{Conn, Phase};
 use super::counters::Counters;
 use super::handlers::ReadHandler;
 use super::long_reply::PIECE_BYTES;
-use super::{Effects, Settings, Shard};
-
-/// The memory that the clients of all shards take, as each shard reported it in its last `on_tick`; and their
-/// listings.
-#[derive(Clone, Debug, Default)]
-pub struct Pool(Arc<AtomicUsize>, NameExchange);
+use super::pool::{Pool, ServerLimit, Usage};
+use super::{Effects, Settings};
 
 /// One shard's part of the [`Allowance`].
 #[derive(Debug, Default)]
 pub(super) struct AllowanceShare {
-    /// The limit until the next `on_tick`, with what is borrowed.
+    /// The limit until the next [`AllowanceShare::borrow`], with what is borrowed.
     pub memory_bytes: usize,
-    /// This shard's part of what the clients of all shards have left.
+    /// What the clients of all shards have left, and this shard's even part of that.
+    free_bytes: usize,
     spare_bytes: usize,
-    watches: usize,
+    /// The memory of the other shards' clients.
+    others_bytes: usize,
+    /// What the names of listed parents may take beyond this shard's part, because other shards keep few names.
+    borrowed_listing_bytes: usize,
+    /// `None`: unlimited.
+    watches: Option<ServerLimit>,
     client_watches: usize,
     identities: usize,
-    /// The pool, and the bytes that this shard last reported to it. Without a pool the shard borrows nothing.
-    pool: Option<(Pool, usize)>,
+    reported_bytes: Usage,
+    reported_listing_bytes: Usage,
+    reported_watches: Usage,
 }
 
 impl AllowanceShare {
     pub(super) fn new(settings: &Settings) -> AllowanceShare {
-        let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
-        let share = |total: usize| total.div_ceil(usize::from(settings.shard_count.max(1)));
-        AllowanceShare {
-            memory_bytes: share(memory_bytes),
-            spare_bytes: share(memory_bytes),
-            watches: share(watches),
-            client_watches,
-            identities,
-            pool: None,
-        }
+        let mut share = AllowanceShare::default();
+        share.retune(settings, 0);
+        share
+    }
+
+    pub(super) fn join(&mut self, pool: &Pool) {
+        self.reported_bytes = Usage::of(&pool.client_bytes);
+        self.reported_listing_bytes = Usage::of(&pool.listing_bytes);
+        self.reported_watches = Usage::of(&pool.watches);
     }
 
     /// Takes new limits. `used`: the memory of this shard's clients.
     pub(super) fn retune(&mut self, settings: &Settings, used: usize) {
-        *self = AllowanceShare { pool: self.pool.take(), ..AllowanceShare::new(settings) };
+        let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
+        let share = memory_bytes.div_ceil(usize::from(settings.shard_count.max(1)));
+        (self.memory_bytes, self.spare_bytes) = (share, share);
+        self.watches = (watches > 0).then(|| ServerLimit::new(watches, settings.shard_count));
+        (self.client_watches, self.identities) = (client_watches, identities);
         self.borrow(settings, used);
     }
 
-    /// Reports `used` to the pool. Until the next tick this shard may grow by its part of what is free, so that all can
-    /// do so at once.
+    /// Reports `used` to the pool. This shard may then grow by its even part of what is free before it must borrow
+    /// again. So all shards can grow at once, as they do for the events of one commit.
     pub(super) fn borrow(&mut self, settings: &Settings, used: usize) {
-        let Some((Pool(all, _), told)) = &mut self.pool else { return };
-        let more = used.wrapping_sub(std::mem::replace(told, used));
-        let all = all.fetch_add(more, Relaxed).wrapping_add(more);
+        let Some(others) = self.reported_bytes.report(used) else { return };
         let (total, shards) = (settings.allowance.memory_bytes, usize::from(settings.shard_count.max(1)));
-        self.spare_bytes = total.saturating_sub(all) / shards;
-        let wanted = (used + self.spare_bytes).saturating_sub(all.saturating_sub(total));
+        (self.others_bytes, self.free_bytes) = (others, total.saturating_sub(others + used));
+        self.spare_bytes = self.free_bytes / shards;
+        let wanted = (used + self.spare_bytes).saturating_sub((others + used).saturating_sub(total));
         self.memory_bytes = wanted.max(total.div_ceil(shards));
+        self.borrow_for_listings(self.reported_listing_bytes.reported());
     }
 
-    /// The names of listed parents get a part of what the clients leave, so they never cost a client its connection.
+    /// Reports the memory of this shard's listed names to the pool.
+    pub(super) fn borrow_for_listings(&mut self, listed: usize) {
+        let Some(others) = self.reported_listing_bytes.report(listed) else { return };
+        self.borrowed_listing_bytes =
+            ((self.free_bytes - self.spare_bytes.min(self.free_bytes)) / 2).saturating_sub(others);
+    }
+
+    /// The names of listed parents get half of what the clients leave, so they never cost a client its connection.
     pub(super) fn for_listings(&self, used: usize) -> usize {
-        self.spare_bytes.min(self.memory_bytes.saturating_sub(used)) / 2
+        self.spare_bytes.min(self.memory_bytes.saturating_sub(used)) / 2 + self.borrowed_listing_bytes
+    }
+
+    /// The memory for this shard's part of a list of watches. The shards divide what is free as they divide what is
+    /// used, because one shard may have most of the watches.
+    pub(super) fn for_watch_list(&self, used: usize) -> usize {
+        let by_use = self.free_bytes as u128 * used as u128 / (used + self.others_bytes).max(1) as u128;
+        self.memory_bytes.saturating_sub(used).max(by_use as usize)
+    }
+
+    /// Whether `used` bytes are less than half of this shard's limit, or leave half of the server's memory free.
+    pub(super) fn is_below_half(&self, used: usize) -> bool {
+        let total = self.others_bytes + self.reported_bytes.reported() + self.free_bytes;
+        used < self.memory_bytes / 2 || self.others_bytes + used < total / 2
     }
 
     /// Whether `more` bytes fit beside the `used` ones. Borrows them at once if need be: a long read grows faster than
@@ -94,15 +115,26 @@ impl AllowanceShare {
     }
 
     /// Whether this connection may watch `more` paths.
-    fn permits_watches(&self, table: &WatchTable, conn: ConnId, more: usize) -> bool {
-        let has_room = |limit: usize, used: usize| limit == 0 || used + more <= limit;
-        has_room(self.client_watches, table.path_count_of(conn.slot)) && has_room(self.watches, table.watch_count())
+    #[inline]
+    fn permits_watches(&mut self, table: &WatchTable, conn: ConnId, more: usize) -> bool {
+        (self.client_watches == 0 || table.path_count_of(conn.slot) + more <= self.client_watches)
+            && self.watches.is_none_or(|limit| {
+                table.watch_count() + more <= limit.left_by(self.reported_watches.report(table.watch_count()))
+            })
+    }
+
+    /// Tells the other shards of the watches that were set or have ended, if their number is limited.
+    #[inline]
+    pub(super) fn report_watches(&mut self, table: &WatchTable) {
+        if self.watches.is_some() {
+            self.reported_watches.report(table.watch_count());
+        }
     }
 
     /// Sets a watch of this connection. If it is one too many, the whole read fails with QuotaExceeded: after a normal
     /// answer the client would wait for the event for ever.
     pub(super) fn arm(
-        &self,
+        &mut self,
         table: &mut WatchTable,
         metrics: &mut Metrics,
         conn: ConnId,
@@ -123,17 +155,6 @@ impl AllowanceShare {
         let bytes: usize = c.ids.iter().chain(more()).map(|id| id.scheme.len() + id.id.len()).sum();
         more().next().is_none()
             || c.ids.len() + more().count() <= self.identities && bytes <= limits::IDENTITY_BYTES_MAX
-    }
-}
-
-impl Shard {
-    /// The same shard as one of several that lend each other memory for clients.
-    pub fn in_pool(mut self, pool: &Pool) -> Shard {
-        self.clients.allowance.pool = Some((pool.clone(), 0));
-        if self.settings.shard_count > 1 {
-            self.committed.listings.share_through(pool.1.clone());
-        }
-        self
     }
 }
 
@@ -161,11 +182,14 @@ impl ReadHandler<'_> {
 
     #[inline(always)]
     pub(super) fn exceeds_memory_limit(&self) -> bool {
-        self.clients.memory() + self.committed.listings.memory() > self.clients.allowance.memory_bytes
+        let AllowanceShare { memory_bytes, borrowed_listing_bytes, .. } = self.clients.allowance;
+        self.clients.memory() + self.committed.listings.memory().saturating_sub(borrowed_listing_bytes) > memory_bytes
     }
 
     #[cold]
     fn close_largest(&mut self, now: Now, out: &mut Effects) {
+        // A client can grow faster than ticks come, and the other shards may have room.
+        self.clients.allowance.borrow(self.settings, self.clients.memory());
         self.committed.listings.trim(self.clients.allowance.for_listings(self.clients.memory()), now.mono);
         if self.clients.memory() <= self.clients.allowance.memory_bytes {
             return;
@@ -193,5 +217,7 @@ impl ReadHandler<'_> {
                 out,
             );
         }
+        // Otherwise the other shards would close connections for memory that is free again.
+        self.clients.allowance.borrow(self.settings, self.clients.memory());
     }
 }

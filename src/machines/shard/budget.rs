@@ -164,6 +164,8 @@ impl Shard {
     #[inline]
     pub fn begin_turn(&mut self) {
         self.clients.budget.begin_turn();
+        self.clients.outstanding.on_turn_end();
+        self.clients.allowance.report_watches(&self.clients.watches);
     }
 
     /// As [`TurnBudget::slice`].
@@ -190,6 +192,7 @@ impl Shard {
     #[doc(hidden)]
     #[inline]
     pub fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut Effects) -> bool {
+        self.liveness.withhold_after_pause(&mut self.clients, now.mono);
         (self.has_deferred_work() || self.reads().exceeds_memory_limit()) && self.catch_up(takes_requests, now, out)
     }
 

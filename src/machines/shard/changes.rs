@@ -142,9 +142,6 @@ impl ChangeHandler<'_> {
     /// Copies one slice of the deferred events.
     #[cold]
     pub(super) fn send_deferred_events(&mut self, now: Now, out: &mut Effects) {
-        if self.liveness.is_tick_overdue(now.mono) {
-            self.liveness.withhold_expired(self.clients, now.mono);
-        }
         let mut room = self.clients.budget.slice();
         if std::mem::replace(&mut self.clients.deferred_events.is_behind, true) {
             room += self.clients.budget.new_events();

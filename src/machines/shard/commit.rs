@@ -3,8 +3,8 @@
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};
-use ringkeeper_state::tree::{PREFETCHED, Znode};
-use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, Xid};
+use ringkeeper_state::tree::{Change, PREFETCHED, Znode};
+use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Origin, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::{Writer, reply};
 use ringkeeper_wire::marks::mark;
@@ -19,50 +19,64 @@ use super::{Effects, Shard};
 
 const OUT_OF_ORDER: &str = "an answer has come out of order; is its session in use on another connection?";
 
+/// For fewer changes, fetching their znodes in advance costs more than it saves.
+const PREFETCHED_MIN: usize = 4;
+
 impl Shard {
     /// Entries of the committed stream, in order. For each, the events come first, then the answer, then the reads that
     /// waited for it: so they see exactly the state after their client's write (parity WA-40, W-14).
     pub(super) fn on_batch(&mut self, entries: &[Entry], now: Now, out: &mut Effects) {
-        if self.liveness.is_tick_overdue(now.mono) {
-            self.liveness.withhold_expired(&mut self.clients, now.mono);
-        }
-        for (at, entry) in entries.iter().enumerate() {
-            if at % PREFETCHED == 0 && entries.len() > 1 {
-                self.committed
-                    .tree
-                    .prefetch_changes(entries[at..].iter().take(PREFETCHED).filter_map(|it| it.changes.first()));
+        self.liveness.withhold_after_pause(&mut self.clients, now.mono);
+        for group in entries.chunks(PREFETCHED) {
+            if group.len() >= PREFETCHED_MIN {
+                self.committed.tree.prefetch_changes(group.iter().filter_map(|entry| entry.changes.first()));
             }
-            // A read may be late because its client does not read, or has used up its budget. It must still not see a
-            // later write of that client, so it is served now.
-            if let Some(Answer { to, kind: AnswerKind::Reply { .. } }) = &entry.answer
-                && to.shard == self.settings.shard
-            {
-                while self.clients.conns.get(to.conn).is_some_and(|c| !c.has_nothing_to_serve()) {
-                    self.reads().serve_front(to.conn, now, out);
-                }
-            }
-            // A multi, or the end of a session, has many changes of its own.
-            let changes = entry.changes.as_slice();
-            for (at, change) in changes.iter().enumerate() {
-                if at % PREFETCHED == 0 && changes.len() - at > 3 {
-                    self.committed.tree.prefetch_changes(changes[at..].iter().take(PREFETCHED));
-                }
-                match self.clients.pending_reads.is_empty() {
-                    true => self.changes().apply_change(change, entry.zxid, now, out),
-                    false => self.changes().apply_change_beside_reads(change, entry.zxid, now, out),
-                }
-            }
-            self.committed.applied = entry.zxid;
-            if let Some(answer) = &entry.answer
-                && answer.to.shard == self.settings.shard
-            {
-                self.on_answer(answer, entry, now, out);
-                self.clients.end_visit(answer.to.conn);
+            for entry in group {
+                self.on_entry(entry, now, out);
             }
         }
         self.counters.count_replicated(now);
         self.release_stalled(now, out);
         self.reads().enforce_memory_limit(now, out);
+    }
+
+    #[inline(always)]
+    fn on_entry(&mut self, entry: &Entry, now: Now, out: &mut Effects) {
+        let answer = entry.answer.as_ref().filter(|answer| answer.to.shard == self.settings.shard);
+        // A read may be late because its client does not read, or has used up its budget. It must still not see a
+        // later write of that client, so it is served now.
+        if let Some(Answer { to, kind: AnswerKind::Reply { .. } }) = answer {
+            while self.clients.conns.get(to.conn).is_some_and(|c| !c.has_nothing_to_serve()) {
+                self.reads().serve_front(to.conn, now, out);
+            }
+        }
+        match entry.changes.as_slice() {
+            [change] if self.clients.pending_reads.is_empty() => {
+                self.changes().apply_change(change, entry.zxid, now, out)
+            }
+            changes => self.apply_changes(changes, entry.zxid, now, out),
+        }
+        self.committed.applied = entry.zxid;
+        if let Some(answer) = answer {
+            self.on_answer(answer, entry, now, out);
+            self.clients.end_visit(answer.to.conn);
+        }
+    }
+
+    /// A multi, or the end of a session, has many changes of its own.
+    #[inline(never)]
+    fn apply_changes(&mut self, changes: &[Change], zxid: Zxid, now: Now, out: &mut Effects) {
+        for group in changes.chunks(PREFETCHED) {
+            if group.len() >= PREFETCHED_MIN {
+                self.committed.tree.prefetch_changes(group.iter());
+            }
+            for change in group {
+                match self.clients.pending_reads.is_empty() {
+                    true => self.changes().apply_change(change, zxid, now, out),
+                    false => self.changes().apply_change_beside_reads(change, zxid, now, out),
+                }
+            }
+        }
     }
 
     fn on_answer(&mut self, answer: &Answer, entry: &Entry, now: Now, out: &mut Effects) {

@@ -64,6 +64,8 @@ pub struct Conn {
     /// The driver gets no output until the lease is renewed, or a quiet client is heard.
     /// `is_dirty` is set meanwhile, so that it hears of none.
     pub is_withheld: bool,
+    /// The driver has offered the output to the socket, and a part of it is left. Such output cannot be withheld.
+    pub is_partly_sent: bool,
     /// Its library has let nearly two thirds of the timeout pass, so its events do not wait for a ping.
     pub pings_late: bool,
     /// The last result of `Clients::may_read`. If false, the driver at most reads ahead.
@@ -238,6 +240,7 @@ impl Conn {
             phase: Phase::Accepted,
             is_dirty: false,
             is_withheld: false,
+            is_partly_sent: false,
             pings_late: false,
             is_reading: true,
             is_stalled: false,

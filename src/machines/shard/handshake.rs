@@ -14,7 +14,7 @@ use super::conn::{Phase, Replies};
 use super::counters::count_op;
 use super::handlers::HandshakeHandler;
 use super::liveness::{ConnLease, TouchSlot, is_quiet};
-use super::throttle::TokenBucket;
+use super::throttle::Bucket;
 use super::{Effects, Settings, budget, mark_dirty};
 
 /// Decides which handshakes go on to the replica.
@@ -22,14 +22,14 @@ pub(super) struct Gate {
     /// The clients that are accepted. A standalone server accepts all from the start, a member of an ensemble none
     /// until its replica says so.
     pub service: Service,
-    pub bucket: TokenBucket,
+    pub bucket: Bucket,
 }
 
 impl Gate {
     pub fn new(settings: &Settings, now: Instant) -> Gate {
         Gate {
             service: if settings.serves_from_start { Service::Everybody } else { Service::Nobody },
-            bucket: TokenBucket::new(settings.connection_throttle, settings.shard_count, now),
+            bucket: Bucket::new(settings.connection_throttle, settings.shard_count, now),
         }
     }
 }
@@ -88,7 +88,7 @@ impl HandshakeHandler<'_> {
             return self.liveness.turn_away(self.clients, conn, out);
         }
         let renews = request.session != SessionId::NONE;
-        let (is_admitted, deficit) = self.gate.bucket.admit(renews, now.mono);
+        let (is_admitted, deficit) = self.gate.bucket.lock().admit(renews, now.mono);
         self.counters.metrics.add(Basic::ConnectionTokenDeficit, deficit);
         if !is_admitted {
             if let Some(c) = self.clients.conns.get(conn) {

@@ -44,8 +44,9 @@ impl Shard {
 
     /// The driver has emptied the output, and has sent `count` bytes of the lent reply. [`Shard::on_flushed`] follows.
     pub fn on_lent_sent(&mut self, conn: ConnId, count: usize, now: Now) {
-        if let Some(c) = self.clients.conns.get_mut(conn)
-            && let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()
+        let Some(c) = self.clients.conns.get_mut(conn) else { return };
+        c.is_partly_sent = true;
+        if let Some(Sliced::Reply(reply)) = c.sliced.as_deref_mut()
             && reply.rest.skip(count)
         {
             c.output.append(&mut reply.events);

@@ -39,7 +39,7 @@ pub struct ListSlice {
     /// Each with its place in `paths`.
     watches: Vec<(ConnId, SessionId, Range<usize>)>,
     paths: String,
-    /// What is left of the shard's memory for clients.
+    /// The shard's part of the free memory for clients.
     free_bytes: usize,
     next: Option<ListCursor>,
 }
@@ -140,7 +140,7 @@ impl Lists {
 impl ListCursor {
     /// Copies as much as the turn's budget allows.
     pub fn copy_slice(self, shard: &mut Shard) -> ListSlice {
-        let free_bytes = shard.clients.allowance.memory_bytes.saturating_sub(shard.clients.memory());
+        let free_bytes = shard.clients.allowance.for_watch_list(shard.clients.memory());
         let mut slice = ListSlice { free_bytes, next: Some(self), ..ListSlice::default() };
         let mut room = shard.slice_nanos();
         while let Some(cursor) = slice.next

@@ -134,9 +134,15 @@ impl ConnLease {
     }
 }
 
-/// Withholds the connection's output, unless the driver may be in the middle of it. Returns whether it is withheld.
+/// Whether nothing of the connection's output has been offered to its socket. The driver may have queued the output for
+/// a later turn. It then finds the output empty, and hears of it again when it is released.
+fn can_withhold(c: &Conn) -> bool {
+    !c.has_unsent() || !c.is_partly_sent && mark("queued output is withheld")
+}
+
+/// Withholds the connection's output, if that is possible. Returns whether it is withheld.
 fn withhold(c: &mut Conn, withheld: &mut Vec<ConnId>) -> bool {
-    if !c.is_withheld && c.phase == Phase::Live && !c.has_unsent() && mark("output waits for a new lease") {
+    if !c.is_withheld && c.phase == Phase::Live && can_withhold(c) && mark("output waits for a new lease") {
         (c.is_withheld, c.is_dirty) = (true, true);
         withheld.push(c.id);
     }
@@ -226,7 +232,8 @@ impl Liveness {
     /// A quiet client is about to get an event.
     #[cold]
     pub(super) fn withhold_event(&mut self, c: &mut Conn) {
-        if !c.is_withheld && !c.has_unsent() && !c.pings_late && mark("a quiet client gets no event") {
+        let has_reply = c.has_unsent() && c.replies != Replies::None;
+        if !c.is_withheld && !has_reply && !c.pings_late && can_withhold(c) && mark("a quiet client gets no event") {
             (c.is_withheld, c.is_dirty) = (true, true);
             self.withheld.extend(c.lease.is_some().then_some(c.id));
         }
@@ -290,25 +297,26 @@ impl Liveness {
         }
     }
 
+    /// Watch events pass no check of the lease. So after a pause, all connections are checked before an event is made,
+    /// or one from before the pause is sent. Closes nothing: newer leases may be in the mailbox.
     #[inline]
-    pub(super) fn is_tick_overdue(&self, now: Instant) -> bool {
-        now > self.tick_due
+    pub(super) fn withhold_after_pause(&mut self, clients: &mut Clients, now: Instant) {
+        if now > self.tick_due {
+            self.withhold_overdue(clients, now);
+        }
     }
 
-    /// For the first batch after a pause, because watch events pass no check of the lease. Closes nothing: newer leases
-    /// may be in the mailbox.
     #[cold]
-    pub(super) fn withhold_expired(&mut self, clients: &mut Clients, now: Instant) {
+    fn withhold_overdue(&mut self, clients: &mut Clients, now: Instant) {
         self.tick_due = now.plus_ms(2 * Shard::TICK_MS);
-        let Some(lease) = &self.lease else { return };
-        for slot in 0..clients.conns.end() as u32 {
-            if let Some(c) = clients.conns.in_slot(slot)
-                && c.phase == Phase::Live
-                && let Some(conn_lease) = &mut c.lease
+        for c in clients.conns.iter_mut().filter(|c| c.phase == Phase::Live) {
+            if let (Some(lease), Some(conn_lease)) = (&self.lease, &mut c.lease)
                 && conn_lease.is_expired(lease, c.timeout_ms, now)
                 && now < conn_lease.waits_until(lease, c.timeout_ms)
             {
                 withhold(c, &mut self.withheld);
+            } else if c.has_unsent() && is_quiet(c, now) {
+                self.withhold_event(c);
             }
         }
     }
@@ -316,6 +324,7 @@ impl Liveness {
     /// Reports the clients that were turned away. While the lease is stale, also enforces it on the connections of
     /// silent clients, so that these move to another member.
     pub(super) fn tick_lease(&mut self, clients: &mut Clients, settings: &Settings, now: Now, out: &mut Effects) {
+        self.withhold_after_pause(clients, now.mono);
         self.tick_due = now.mono.plus_ms(2 * Shard::TICK_MS);
         if self.turned_away > 0 {
             out.mail.push(ToReplica::TurnedAway(std::mem::take(&mut self.turned_away)));

@@ -52,6 +52,7 @@ mod long_reply;
 mod outstanding;
 mod oversized;
 mod pages;
+mod pool;
 mod queue;
 mod read_ahead;
 mod reading;
@@ -80,7 +81,7 @@ mod tests;
 use std::net::SocketAddr;
 
 pub use admission::{Admission, Refusal};
-pub use allowance::{Allowance, Pool};
+pub use allowance::Allowance;
 use barrier::Barriers;
 use bytes::BytesMut;
 use changes::EventBuffers;
@@ -93,6 +94,7 @@ use counters::Counters;
 use handshake::Gate;
 pub use lists::{ListCursor, ListSlice, Lists};
 use liveness::Liveness;
+pub use pool::Pool;
 use queue::Pending;
 use ringkeeper_auth::sasl::TicketOrder;
 use ringkeeper_state::mail::metrics::Counter;
@@ -266,9 +268,7 @@ impl Shard {
 
     /// Applies new limits. The shard keeps its id, its sessions' passwords and its SASL settings.
     pub fn retune(&mut self, settings: Settings, now: Instant) {
-        if settings.connection_throttle != self.settings.connection_throttle {
-            self.gate.bucket = TokenBucket::new(settings.connection_throttle, settings.shard_count, now);
-        }
+        self.gate.bucket.retune(settings.connection_throttle, now);
         self.clients.outstanding.retune(&settings);
         self.clients.allowance.retune(&settings, self.clients.memory());
         let (login, passwords) = (self.settings.login.take(), self.settings.passwords.clone());
@@ -314,7 +314,9 @@ impl Shard {
         self.clients.sweep(&mut self.counters, &self.settings, now, out);
         self.words().ask_for_waiting_surveys(now, out);
         self.words().tick_word_replies(now, out);
+        self.clients.outstanding.borrow();
         self.clients.allowance.borrow(&self.settings, self.clients.memory());
+        self.clients.allowance.borrow_for_listings(self.committed.listings.memory());
         self.counters.stats.slow_replies.report_slow(&mut self.clients, &self.settings, now.mono, out);
         self.committed.listings.trim(self.clients.allowance.for_listings(self.clients.memory()), now.mono);
         self.release_stalled(now, out);
@@ -343,7 +345,8 @@ impl Shard {
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| !c.is_withheld) else { return };
         c.last_active = now.mono;
         c.extras.on_sent(c.output.len());
-        if c.has_unsent() {
+        c.is_partly_sent = c.has_unsent();
+        if c.is_partly_sent {
             mark_dirty(c, out);
         } else if c.phase == Phase::Closing {
             return self.clients.conns.free(conn);

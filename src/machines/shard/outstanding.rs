@@ -1,8 +1,9 @@
-//! The outstanding requests of one shard, and its share of the server's limits for them.
+//! The outstanding requests of one shard, and the server's limits for them.
 
 use ringkeeper_wire::base::limits;
 
 use super::Settings;
+use super::pool::{Pool, ServerLimit, Usage};
 
 #[derive(Debug)]
 pub struct Outstanding {
@@ -13,33 +14,84 @@ pub struct Outstanding {
     /// `large_request_bytes`.
     large_bytes: usize,
     large_request_bytes: Option<usize>,
-    /// This shard's share of each limit.
-    pub requests_max: usize,
+    /// What this shard may have until the next [`Outstanding::borrow`].
+    requests_max: usize,
     bytes_max: usize,
-    large_bytes_max: usize,
-    /// The limit of the request throttle, if it is on: at this number of requests, all others wait (parity RT-50).
+    /// The same for the request throttle, if it is on: at this number of requests, all others wait (parity RT-50).
     throttle: Option<usize>,
+    limits: Limits,
+    reported_requests: Usage,
+    reported_bytes: Usage,
+    reported_large_bytes: Usage,
+}
+
+#[derive(Debug)]
+struct Limits {
+    requests: ServerLimit,
+    bytes: ServerLimit,
+    large_bytes: ServerLimit,
+    throttle: Option<ServerLimit>,
+}
+
+impl Limits {
+    fn of(settings: &Settings) -> Limits {
+        let limit = |total| ServerLimit::new(total, settings.shard_count);
+        Limits {
+            requests: limit(settings.outstanding_max as usize),
+            bytes: limit(limits::OUTSTANDING_BYTES_MAX),
+            large_bytes: limit(settings.large_requests_bytes_max),
+            throttle: (settings.request_throttle_max > 0).then(|| limit(settings.request_throttle_max as usize)),
+        }
+    }
 }
 
 impl Outstanding {
     pub fn new(settings: &Settings) -> Outstanding {
-        Outstanding {
+        let mut outstanding = Outstanding {
             requests: 0,
             bytes: 0,
             large_bytes: 0,
             large_request_bytes: settings.large_request_bytes,
-            requests_max: settings.share(settings.outstanding_max as usize),
-            bytes_max: settings.share(limits::OUTSTANDING_BYTES_MAX),
-            large_bytes_max: settings.share(settings.large_requests_bytes_max),
-            throttle: (settings.request_throttle_max > 0)
-                .then(|| settings.share(settings.request_throttle_max as usize)),
-        }
+            requests_max: 0,
+            bytes_max: 0,
+            throttle: None,
+            limits: Limits::of(settings),
+            reported_requests: Usage::default(),
+            reported_bytes: Usage::default(),
+            reported_large_bytes: Usage::default(),
+        };
+        outstanding.borrow();
+        outstanding
+    }
+
+    pub(super) fn join(&mut self, pool: &Pool) {
+        self.reported_requests = Usage::of(&pool.requests);
+        self.reported_bytes = Usage::of(&pool.request_bytes);
+        self.reported_large_bytes = Usage::of(&pool.large_request_bytes);
+        self.borrow();
     }
 
     /// Applies new limits. The threshold for large requests stays, because the outstanding ones were counted by it.
     pub fn retune(&mut self, settings: &Settings) {
-        let Outstanding { requests, bytes, large_bytes, large_request_bytes, .. } = *self;
-        *self = Outstanding { requests, bytes, large_bytes, large_request_bytes, ..Outstanding::new(settings) };
+        self.limits = Limits::of(settings);
+        self.borrow();
+    }
+
+    /// Reports this shard's requests to the pool, and takes as its limits what the other shards leave.
+    pub fn borrow(&mut self) {
+        let others = self.reported_requests.report(self.requests);
+        self.requests_max = self.limits.requests.left_or_share(others);
+        self.throttle = self.limits.throttle.map(|limit| limit.left_or_share(others));
+        self.bytes_max = self.limits.bytes.left_or_share(self.reported_bytes.report(self.bytes));
+        self.reported_large_bytes.report(self.large_bytes);
+    }
+
+    /// A shard that only reads has nothing to report, and leaves the pool's cache lines alone.
+    #[inline]
+    pub fn on_turn_end(&mut self) {
+        if self.requests | self.reported_requests.reported() != 0 {
+            self.borrow();
+        }
     }
 
     /// A request joins a connection's queue.
@@ -75,9 +127,14 @@ impl Outstanding {
     }
 
     /// Whether a request of this length exceeds the limit for large requests.
-    pub fn refuses_large(&self, bytes: usize) -> bool {
-        let counted = self.large(bytes);
-        counted > 0 && self.large_bytes + counted > self.large_bytes_max
+    #[inline]
+    pub fn refuses_large(&mut self, bytes: usize) -> bool {
+        self.large(bytes) > 0 && self.large_bytes + bytes > self.large_bytes_max()
+    }
+
+    #[cold]
+    fn large_bytes_max(&mut self) -> usize {
+        self.limits.large_bytes.left_by(self.reported_large_bytes.report(self.large_bytes))
     }
 
     /// Whether the request throttle holds every request back.

@@ -49,7 +49,7 @@ impl Clients {
     #[inline(never)]
     pub(super) fn may_read_ahead(&self, c: &Conn) -> bool {
         let own = c.extras.read_ahead_bytes();
-        let has_room = || own < limits::READ_AHEAD_BYTES_MAX && self.memory() + own < self.allowance.memory_bytes / 2;
+        let has_room = || own < limits::READ_AHEAD_BYTES_MAX && self.allowance.is_below_half(self.memory() + own);
         c.phase == Phase::Live
             && c.waits_for_reader()
             && (own < limits::READ_AHEAD_BYTES_MIN || has_room())

@@ -124,7 +124,7 @@ pub struct Reading<'a> {
     pub conn: ConnId,
     pub flags_read: FlagsRead,
     pub watches: &'a mut WatchTable,
-    pub allowance: &'a AllowanceShare,
+    pub allowance: &'a mut AllowanceShare,
     pub metrics: &'a mut Metrics,
     /// `None` if the read finishes on an earlier tree.
     pub listings: Option<&'a mut Listings>,

@@ -62,7 +62,7 @@ impl Shard {
             response_sizes: self.counters.stats.response_sizes,
             connection_count: self.clients.conns.live() as u64,
             outstanding_count: self.clients.outstanding.requests as u64,
-            connection_drop_probability: self.gate.bucket.drop_probability(),
+            connection_drop_probability: self.gate.bucket.lock().drop_probability(),
             auth_failed: self.counters.stats.auth_failed,
             watch_count: self.clients.watches.watch_count() as u64,
             client_memory_bytes: (self.clients.memory() + self.committed.listings.memory()) as u64,

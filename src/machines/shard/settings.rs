@@ -1,4 +1,4 @@
-//! The settings of one shard. Limits are those of the whole server; the shard computes its share.
+//! The settings of one shard. Limits are those of the whole server; `pool.rs` tells how the shards share them.
 
 use ringkeeper_state::session::Passwords;
 use ringkeeper_state::tree::auth::AuthRules;
@@ -93,10 +93,5 @@ impl Settings {
     pub fn admits(&self, ids: &[Id]) -> bool {
         let schemes = &self.enforced_schemes;
         schemes.is_empty() || ids.iter().any(|id| schemes.iter().any(|scheme| **scheme == *id.scheme))
-    }
-
-    /// This shard's share of a limit of the whole server; never 0.
-    pub(super) fn share(&self, total: usize) -> usize {
-        (total / usize::from(self.shard_count.max(1))).max(1)
     }
 }

@@ -10,6 +10,7 @@ mod leases;
 mod lending;
 mod limits;
 mod long_reads;
+mod pool;
 mod read_only;
 mod reads;
 pub(super) mod rig;

@@ -1,6 +1,8 @@
 //! The token bucket in front of handshakes (parity RT-40..RT-44). ZK: BlueThrottle.
 //!
-//! Each shard has its share of the tokens, so no core asks another before it lets a client in.
+//! The shards of a pool take their tokens from one bucket, because new connections need not be spread evenly.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ringkeeper_wire::base::{Instant, SplitMix64};
 
@@ -124,6 +126,39 @@ impl TokenBucket {
     /// A random number in 0..1, evenly distributed.
     fn roll(&mut self) -> f64 {
         (self.rng.next_u64() >> 11) as f64 / (1u64 << 53) as f64
+    }
+}
+
+/// The bucket of a [`Pool`](super::Pool). The first shard that joins makes it.
+pub(super) type SharedBucket = Arc<OnceLock<Arc<Mutex<TokenBucket>>>>;
+
+/// A shard's way to its tokens.
+pub(super) struct Bucket {
+    tokens: Arc<Mutex<TokenBucket>>,
+    /// The settings are divided by this number. It is 1 if the bucket serves all shards.
+    divisor: u16,
+}
+
+impl Bucket {
+    pub fn new(rules: ConnectionThrottle, shard_count: u16, now: Instant) -> Bucket {
+        Bucket { tokens: Arc::new(Mutex::new(TokenBucket::new(rules, shard_count, now))), divisor: shard_count }
+    }
+
+    pub fn join(&mut self, shared: &SharedBucket) {
+        let TokenBucket { rules, filled, .. } = *self.lock();
+        *self = Bucket { tokens: shared.get_or_init(|| Bucket::new(rules, 1, filled).tokens).clone(), divisor: 1 };
+    }
+
+    /// Begins with a full bucket if the rules are new.
+    pub fn retune(&self, rules: ConnectionThrottle, now: Instant) {
+        let mut tokens = self.lock();
+        if tokens.rules != rules {
+            *tokens = TokenBucket::new(rules, self.divisor, now);
+        }
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, TokenBucket> {
+        self.tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,7 +11,7 @@ use ringkeeper_wire::marks::mark;
 use super::Sabotage;
 use super::ledger::Ledger;
 use super::machine::Machine;
-use super::member::{Member, Stop};
+use super::member::{Member, Server, Stop};
 use super::world::{Cluster, Connection, MemberEvent, WorldEvent};
 use crate::client_checker::{ConnPhase, ServerContext};
 use crate::failure::{Failure, broken};
@@ -141,7 +141,7 @@ impl<M: Machine> Cluster<M> {
         };
         for conn in out.dirty {
             if let Some(link) = find(self, conn) {
-                self.flush(link)?;
+                self.flush_or_queue(link)?;
             }
             if !self.members[member].count_effect() {
                 return Ok(());
@@ -262,6 +262,38 @@ impl<M: Machine> Cluster<M> {
         let wait = mailbox.arrives - now;
         mailbox.queue.push_back(mail);
         self.schedule_for_member(member, wait, MemberEvent::MailAtReplica { shard });
+    }
+
+    fn flush_or_queue(&mut self, id: u64) -> Result<(), Failure> {
+        let Connection { member, link, .. } = &self.connections[&id];
+        let has_only_events =
+            |server: &Server<M>| server.shards[usize::from(link.checker.shard)].has_only_events(link.checker.conn);
+        match self.plan.send_lag_us {
+            Some(lag) if link.unread == 0 && self.members[*member].server.as_ref().is_some_and(has_only_events) => {
+                self.schedule_in(lag, WorldEvent::SendQueued { link: id });
+                Ok(())
+            }
+            _ => self.flush(id),
+        }
+    }
+
+    /// As the real driver does, ends a turn before it sends what it has queued.
+    pub(super) fn send_queued(&mut self, id: u64) -> Result<(), Failure> {
+        let Some(Connection { member, link, belief, .. }) = self.connections.get_mut(&id) else { return Ok(()) };
+        let Some(server) = self.members[*member].server.as_ref().filter(|_| link.at_server) else { return Ok(()) };
+        let (member, shard) = (*member, usize::from(link.checker.shard));
+        let stopped = server.stopped_until[shard];
+        if stopped > self.now {
+            self.schedule_at(stopped + self.plan.send_lag_us.unwrap_or(0), WorldEvent::SendQueued { link: id });
+            return Ok(());
+        }
+        if link.unread == 0 {
+            // The wait was the server's, so the client's belief counts from when the output really leaves.
+            belief.on_drained();
+        }
+        self.drain_mailbox(member, shard)?;
+        self.shard_turn(member, shard, |machine, now, out| machine.on_turn_end(now, out))?;
+        self.flush(id)
     }
 
     /// Sends the output that fits into the client's window. Then closes the connection, if the shard has asked for it

@@ -101,6 +101,10 @@ pub enum WorldEvent {
     Writable {
         link: u64,
     },
+    /// The driver comes to the output that it has queued.
+    SendQueued {
+        link: u64,
+    },
     Act {
         client: usize,
     },
@@ -419,6 +423,7 @@ impl<M: Machine> Cluster<M> {
             }
             WorldEvent::Readable { link } => self.read_socket(link),
             WorldEvent::Writable { link } => self.flush(link),
+            WorldEvent::SendQueued { link } => self.send_queued(link),
             WorldEvent::Act { client } => self.act(client),
             WorldEvent::Operator => self.operate(),
             WorldEvent::EndSession => self.end_a_session(),

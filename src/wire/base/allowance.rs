@@ -2,7 +2,7 @@
 
 use super::limits;
 
-/// Limits of the whole server; a shard takes its share of those for all clients.
+/// Limits of the whole server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Allowance {
     /// `ringkeeper.clientMemoryMb`: buffers, waiting requests, watches and identities of all clients.

@@ -231,3 +231,69 @@ fn no_event_waits_for_a_library_that_pings_after_two_thirds() {
     rig.commit(&create("/a", b""));
     assert_eq!(heads(&rig.output(conn)), [(-1, 0)]);
 }
+
+/// A watcher whose event the driver has left in its queue.
+fn with_queued_event(rig: &mut Rig) -> ConnId {
+    let conn = rig.connect();
+    rig.send(conn, &exists(1, "/a", true));
+    rig.output(conn);
+    rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+    rig.commit(&create("/a", b""));
+    assert!(!rig.shard.output(conn).is_empty());
+    rig.out.dirty.clear();
+    conn
+}
+
+#[test]
+fn an_event_that_was_queued_before_a_pause_waits_for_a_new_lease() {
+    // Any of these may be the first call after the pause.
+    let first_calls: [fn(&mut Rig); 3] = [Rig::tick, Rig::end_turn, |rig| rig.commit(&create("/b", b""))];
+    for first_call in first_calls {
+        let mut rig = member();
+        let conn = with_queued_event(&mut rig);
+        rig.pass_ms(3_500);
+        first_call(&mut rig);
+        assert!(rig.output(conn).is_empty());
+        rig.send(conn, &ping());
+        rig.tick();
+        assert!(rig.output(conn).is_empty() && rig.out.dirty.is_empty());
+        renew(&mut rig);
+        assert_eq!((&rig.out.dirty[..], &rig.out.close[..]), (&[conn][..], &[][..]));
+        assert_eq!(heads(&rig.output(conn)), [(-1, 0), (-2, 0)]);
+    }
+}
+
+#[test]
+fn a_queued_event_never_leaves_if_no_new_lease_comes() {
+    for pause_ms in [3_500, 8_000] {
+        let mut rig = member();
+        let conn = with_queued_event(&mut rig);
+        rig.pass_ms(pause_ms);
+        rig.end_turn();
+        assert!(rig.output(conn).is_empty());
+        rig.pass_ms(8_000 - pause_ms);
+        rig.tick();
+        assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
+    }
+}
+
+#[test]
+fn an_expired_lease_resets_a_client_whose_socket_is_full() {
+    let mut rig = member();
+    let conn = with_queued_event(&mut rig);
+    rig.shard.on_flushed(conn, rig.now, &mut rig.out);
+    rig.pass_ms(3_500);
+    rig.tick();
+    assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
+}
+
+#[test]
+fn an_event_that_was_queued_before_a_pause_waits_for_an_overdue_ping() {
+    let mut rig = Rig::new();
+    let conn = with_queued_event(&mut rig);
+    rig.pass_ms(3_500);
+    rig.end_turn();
+    assert!(rig.output(conn).is_empty());
+    rig.send(conn, &ping());
+    assert_eq!(heads(&rig.output(conn)), [(-1, 0), (-2, 0)]);
+}

@@ -91,9 +91,8 @@ fn too_many_writes_under_way_pause_those_who_have_some() {
 
 #[test]
 fn the_queue_behind_a_write_is_bounded() {
-    let mut rig = Rig::with(|settings| settings.visit_nanos = 4 * settings.turn_nanos);
+    let mut rig = Rig::with(|it| (it.visit_nanos, it.outstanding_max) = (4 * it.turn_nanos, u32::MAX));
     let conn = rig.connect();
-    rig.shard.clients.outstanding.requests_max = usize::MAX;
     let reads: Vec<u8> = (2..6000).flat_map(|xid| get_data(xid, "/", false)).collect();
     rig.send(conn, &[delete_request(1, "/a"), reads].concat());
     assert_eq!(rig.shard.clients.conns.get(conn).unwrap().queue.len(), limits::CONN_PENDING_MAX);

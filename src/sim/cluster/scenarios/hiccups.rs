@@ -127,6 +127,22 @@ fn a_hiccup_lasts_half_of_a_session_timeout() {
 }
 
 #[test]
+fn a_member_pauses_while_a_watch_event_waits_in_its_queue() {
+    scenario(&Plan { send_lag_us: Some(100_000), ..calm() }, "queued output is withheld", Invariant(62), |s| {
+        let [leader, follower] = s.roles();
+        s.dial_member(0, leader, 40_000)?;
+        s.connect_for(follower, 10_000)?;
+        s.wait(200)?;
+        s.request(Op::GetData { path: "/".into(), watch: true })?;
+        s.ask(0, vec![set(b"fires the watch")]);
+        s.wait(20)?;
+        s.pause_for(follower, 3_500);
+        s.wait(4_500)?;
+        s.within(1_000, 62, |s| s.write(b"on the same connection"))
+    });
+}
+
+#[test]
 fn a_deposed_leader_drops_the_upgrade_of_a_local_session() {
     let plan = Plan { local_sessions: true, ..calm() };
     scenario(&plan, "a truncated upgrade is repeated", Invariant(62), |s| {

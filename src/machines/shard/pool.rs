@@ -1,0 +1,97 @@
+//! What the shards of one server share, so that a limit means the same with any number of shards.
+//!
+//! Each shard reports what it uses of a limit, and may use what the others leave. So one busy client is not confined
+//! to its shard's even share while the other shards are idle.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringkeeper_state::listings::NameExchange;
+
+use super::Shard;
+use super::throttle::SharedBucket;
+
+/// One for each server. [`Shard::in_pool`] connects a shard to it.
+#[derive(Clone, Debug, Default)]
+pub struct Pool {
+    pub(super) client_bytes: Total,
+    pub(super) listing_bytes: Total,
+    pub(super) watches: Total,
+    pub(super) requests: Total,
+    pub(super) request_bytes: Total,
+    pub(super) large_request_bytes: Total,
+    bucket: SharedBucket,
+    names: NameExchange,
+}
+
+/// The sum of the last reports of all shards.
+pub(super) type Total = Arc<AtomicUsize>;
+
+/// One shard's part of a [`Total`].
+#[derive(Debug, Default)]
+pub(super) struct Usage {
+    /// `None`: the shard is in no pool, and so does not know what the others use.
+    total: Option<Total>,
+    reported: usize,
+}
+
+impl Usage {
+    pub fn of(total: &Total) -> Usage {
+        Usage { total: Some(total.clone()), reported: 0 }
+    }
+
+    #[inline]
+    pub fn reported(&self) -> usize {
+        self.reported
+    }
+
+    /// Reports what this shard uses, and returns what the other shards use. Returns `None` outside a pool.
+    #[inline]
+    pub fn report(&mut self, own: usize) -> Option<usize> {
+        let total = self.total.as_ref()?;
+        let before = std::mem::replace(&mut self.reported, own);
+        // A write would take the cache line from all other shards.
+        let sum = if own == before { total.load(Relaxed) } else { total.fetch_add(own.wrapping_sub(before), Relaxed) };
+        Some(sum - before)
+    }
+}
+
+/// A limit of the whole server, with one shard's even share of it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct ServerLimit {
+    total: usize,
+    share: usize,
+}
+
+impl ServerLimit {
+    pub fn new(total: usize, shard_count: u16) -> ServerLimit {
+        ServerLimit { total, share: total.div_ceil(usize::from(shard_count.max(1))) }
+    }
+
+    /// What is left for this shard while the other shards use `others`; see [`Usage::report`].
+    #[inline]
+    pub fn left_by(self, others: Option<usize>) -> usize {
+        others.map_or(self.share, |others| self.total.saturating_sub(others))
+    }
+
+    /// As [`ServerLimit::left_by`], but at least the even share. This is for limits that make clients wait: a shard that
+    /// has borrowed must not keep the clients of another shard waiting.
+    #[inline]
+    pub fn left_or_share(self, others: Option<usize>) -> usize {
+        self.left_by(others).max(self.share)
+    }
+}
+
+impl Shard {
+    /// The same shard as one of several that share the server's limits.
+    pub fn in_pool(mut self, pool: &Pool) -> Shard {
+        self.clients.allowance.join(pool);
+        if self.settings.shard_count > 1 {
+            self.clients.outstanding.join(pool);
+            self.gate.bucket.join(&pool.bucket);
+            self.committed.listings.share_through(pool.names.clone());
+        }
+        self
+    }
+}
