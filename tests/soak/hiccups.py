@@ -2,12 +2,14 @@
 """The same pauses, cuts and stalled disks on three ringkeepers and on three Apache servers. Prints a table; needs root.
 
 Each member has sessions of 4, 10 and 30 s, which write and read 20 times a second. All disturbances hit one ensemble.
+A cell has one figure for each length of a disturbance: the sum of all rounds, or for seconds their median and range.
 Fails if a ringkeeper loses a connection of 10 or 30 s to a disturbance of up to 2 s.
 """
 
 import argparse
 import contextlib
 import itertools
+import statistics
 import sys
 import threading
 import time
@@ -24,6 +26,7 @@ import relay  # noqa: E402
 from client import SessionLost  # noqa: E402
 
 KINDS, TIMEOUTS_MS = ("ringkeeper", "apache39"), (4_000, 10_000, 30_000)
+DISTURBANCES = ("pause", "cut", "disk")
 
 
 class Disturbed(Ensemble, isolated.Isolated):
@@ -33,7 +36,7 @@ class Disturbed(Ensemble, isolated.Isolated):
                 member.pause()
             elif how == "cut":
                 self.cut_off(member)
-            else:
+            elif how == "disk":
                 self.hang(member, whole=True)
 
 
@@ -83,6 +86,12 @@ def measure(ensemble, writers, how, whom, seconds):
     return [*(now - then for now, then in zip(counts(), before, strict=True)), gap]
 
 
+def combine(rounds):
+    *counts, gaps = zip(*rounds, strict=True)
+    spread = f" ({min(gaps):.2f} to {max(gaps):.2f})" if len(gaps) > 1 else ""
+    return [*map(sum, counts), f"{statistics.median(gaps):.2f}{spread}"]
+
+
 def series(kind, options):
     settings = relay.TLS if options.round_trip_ms else ""
     with Disturbed([kind] * 3, tick=2000, disks=True, settings=settings, heap="production") as ensemble, contextlib.ExitStack() as stack:
@@ -95,7 +104,8 @@ def series(kind, options):
         writers = [Writer(member, timeout_ms) for member in ensemble.members for timeout_ms in TIMEOUTS_MS]
         time.sleep(2)
         for how, whom in itertools.product(options.how, options.whom):
-            yield kind, how, whom, [measure(ensemble, writers, how, whom, seconds) for seconds in options.seconds]
+            rounds = range(options.rounds)
+            yield kind, how, whom, [combine([measure(ensemble, writers, how, whom, it) for _ in rounds]) for it in options.seconds]
         for writer in writers:
             writer.is_stopped = True
             writer.join()
@@ -103,9 +113,11 @@ def series(kind, options):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    for name, choices in ("how", ("pause", "cut", "disk")), ("whom", ("leader", "follower", "all")), ("kinds", KINDS):
+    parser.add_argument("--how", nargs="+", choices=(*DISTURBANCES, "none"), default=DISTURBANCES, help="none is the control")
+    for name, choices in ("whom", ("leader", "follower", "all")), ("kinds", KINDS):
         parser.add_argument(f"--{name}", nargs="+", choices=choices, default=choices)
     parser.add_argument("--seconds", nargs="+", type=float, default=[0.2, 0.5, 1, 2, 5])
+    parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--znodes", type=int, default=0)
     parser.add_argument("--round-trip-ms", type=float, default=0, help="between all members, which then speak TLS")
     options, lost = parser.parse_args(), 0
@@ -114,7 +126,7 @@ def main():
     print("| disturbance | server | lost connections, 4 s | 10 s | 30 s | lost sessions | elections | seconds without writes |")
     print("|---" * 8 + "|")
     for kind, how, whom, results in itertools.chain.from_iterable(series(kind, options) for kind in options.kinds):
-        cells = (" ".join(str(round(it, 1)) for it in column) for column in zip(*results, strict=True))
+        cells = (" ".join(map(str, column)) for column in zip(*results, strict=True))
         print(f"| {how}, {whom} | {kind} | {' | '.join(cells)} |", flush=True)
         lost += sum(sum(it[1:3]) for it, seconds in zip(results, options.seconds, strict=True) if kind == "ringkeeper" and seconds <= 2)
     sys.exit(f"ringkeeper has lost {lost} connections within 2 s" if lost else 0)

@@ -10,6 +10,10 @@ use crate::table;
 
 /// Requests a second at which a server is all but idle.
 const IDLE: f64 = 1000.0;
+/// The rounds at that load are long, because only one request in eleven is a write. The p99 of a round then rests on
+/// its 27 slowest writes.
+const IDLE_ROUNDS: usize = 5;
+const IDLE_SECONDS: u64 = 30;
 /// The loads, as shares of what a server does in a closed loop. Ours takes Apache's loads, too.
 const SHARES: [[f64; 4]; 2] = [[0.25, 0.5, 0.75, 0.95], [0.25, 0.5, 0.8, 0.95]];
 /// A load is not held if more than this share of its requests could not even be sent,
@@ -24,18 +28,19 @@ const P50: [&str; 2] = ["/reads/p50_us", "/writes/p50_us"];
 struct Step {
     rate: f64,
     party: usize,
+    pace: Pace,
     series: Series,
 }
 
 impl Step {
-    fn is_held(&self, pace: Pace) -> Option<bool> {
-        let due = self.rate * pace.seconds as f64;
+    fn is_held(&self) -> Option<bool> {
+        let due = self.rate * self.pace.seconds as f64;
         Some(self.series.median("/unsent")? <= UNSENT_MAX * due && self.series.median("/all/p50_us")? <= MEDIAN_MAX_US)
     }
 
-    fn point(&self, pace: Pace) -> Option<Point> {
+    fn point(&self) -> Option<Point> {
         let both = |[reads, writes]: [&str; 2]| Some([self.series.median(reads)?, self.series.median(writes)?]);
-        Some(Point { rate: self.rate, held: self.is_held(pace)?, p50_us: both(P50)?, p99_us: both(P99)? })
+        Some(Point { rate: self.rate, held: self.is_held()?, p50_us: both(P50)?, p99_us: both(P99)? })
     }
 }
 
@@ -51,22 +56,34 @@ pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), Strin
     println!("#### Ten reads to a write\n\n{}", closed_table(options, &closed, &pairs));
 
     let saturation = |party: usize| pairs[1][party].median(RATE).ok_or("no round has found the saturation");
+    let idle_pace = Pace::new(options, IDLE_ROUNDS, IDLE_SECONDS);
     let mut steps = Vec::new();
     for (rate, parties) in loads([saturation(APACHE)?, saturation(OURS)?]) {
         for party in parties {
             let series = Series::new(&table::rate(rate), *party, format!("{keys} -c 128 -k 16 --rate {rate}"));
-            steps.push(Step { rate, party: *party, series });
+            steps.push(Step { rate, party: *party, pace: if rate == IDLE { idle_pace } else { pace }, series });
         }
     }
-    let mut all: Vec<&mut Series> = steps.iter_mut().map(|step| &mut step.series).collect();
-    rounds::alternate(options, &mut members.parties, &mut all, pace, failures);
-    println!("{}", open_table(options, &steps, pace));
+    let (idle, busy) = steps.split_at_mut(2);
+    for (steps, pace) in [(idle, idle_pace), (busy, pace)] {
+        let mut all: Vec<&mut Series> = steps.iter_mut().map(|step| &mut step.series).collect();
+        rounds::alternate(options, &mut members.parties, &mut all, pace, failures);
+    }
+    println!("{}", open_table(options, &steps));
     let compilers = jit.show(&members.parties[APACHE]);
     println!("Medians of {}, but the slowest request is that of all. {compilers}\n", pace.show());
+    let ratio = |figure| steps[OURS].series.to(options, &steps[APACHE].series, figure).unwrap_or("failed".into());
+    println!(
+        "At {}, in {}, the latency of writes is to Apache's: p50 {}, p99 {}.\n",
+        table::rate(IDLE),
+        idle_pace.show(),
+        ratio(P50[1]),
+        ratio(P99[1])
+    );
 
     let names = [format!("Apache ZooKeeper {}", apache::version(&members.parties[APACHE])), "ringkeeper".into()];
     let curves = [APACHE, OURS].map(|party| {
-        let points = steps.iter().filter(|step| step.party == party).filter_map(|step| step.point(pace));
+        let points = steps.iter().filter(|step| step.party == party).filter_map(|step| step.point());
         Curve { name: names[party].clone(), points: points.collect() }
     });
     let title = format!("Three members, {} znodes, ten reads to a write, open loop", super::grouped(options.znodes));
@@ -113,24 +130,24 @@ fn closed_table(options: &Options, loads: &[(&str, String)], pairs: &[[Series; 2
 }
 
 /// Our p99 to Apache's at the same load, of reads and of writes, if Apache holds that load.
-fn to_apache(steps: &[Step], ours: &Step, pace: Pace) -> Option<[f64; 2]> {
+fn to_apache(steps: &[Step], ours: &Step) -> Option<[f64; 2]> {
     let is_theirs = |step: &&Step| step.party == APACHE && ours.party == OURS && step.rate == ours.rate;
-    let theirs = steps.iter().find(is_theirs)?.point(pace).filter(|point| point.held)?;
+    let theirs = steps.iter().find(is_theirs)?.point().filter(|point| point.held)?;
     // A load that we fail at must not drop out of the comparison.
-    let p99_us = ours.point(pace).map_or([f64::INFINITY; 2], |point| point.p99_us);
+    let p99_us = ours.point().map_or([f64::INFINITY; 2], |point| point.p99_us);
     Some([0, 1].map(|kind| p99_us[kind] / theirs.p99_us[kind]))
 }
 
-fn open_table(options: &Options, steps: &[Step], pace: Pace) -> String {
+fn open_table(options: &Options, steps: &[Step]) -> String {
     let names = ["open loop", "server", "held", "reads, p50", "p99", "writes, p50", "p99", "slowest"];
     let mut text = table::heading([titles(&names), titles(&["p99 to Apache's, reads", "writes"])].concat());
     for step in steps {
         // The generator of an open loop never sleeps, so it gets no mark for that.
         let server = name(step.party) + &table::marks(step.series.is_disturbed(options), 0.0);
-        let mut cells = vec![table::rate(step.rate), server, yes_or_no(step.is_held(pace))];
+        let mut cells = vec![table::rate(step.rate), server, yes_or_no(step.is_held())];
         cells.extend(percentiles(&step.series));
         cells.push(cell(step.series.max("/all/max_us"), table::micros));
-        let ratios = to_apache(steps, step, pace);
+        let ratios = to_apache(steps, step);
         cells.extend([0, 1].map(|kind| ratios.map_or(String::new(), |ratios| format!("{:.2}", ratios[kind]))));
         text += &table::line(cells);
     }
