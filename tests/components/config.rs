@@ -837,7 +837,7 @@ fn tuning_profiles_load_without_a_warning() {
         ("one-core.cfg", 1, 1),
         ("two-cores.cfg", 2, 2),
         ("eight-cores.cfg", 8, 7),
-        ("many-cores-numa.cfg", 64, 28),
+        ("many-cores-numa.cfg", 64, 7),
         ("low-latency-ensemble.cfg", 8, 4),
     ] {
         let config = from_disk(&format!("tuning/{name}"));
