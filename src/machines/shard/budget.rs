@@ -155,11 +155,19 @@ impl Shard {
     ///
     /// Not to be called while the mailbox to the replica is full, or the server stops.
     pub fn on_turn_end(&mut self, now: Now, out: &mut Effects) {
+        self.withhold_after_pause(now);
         self.continue_work(true, now, out);
         self.begin_turn();
     }
 
-    /// The second half of [`Shard::on_turn_end`], for a driver that charges its own work between the halves.
+    /// The first step of [`Shard::on_turn_end`]. A driver calls it before it sends what it queued in an earlier turn.
+    #[doc(hidden)]
+    #[inline]
+    pub fn withhold_after_pause(&mut self, now: Now) {
+        self.liveness.withhold_after_pause(&mut self.clients, now.mono);
+    }
+
+    /// The last step of [`Shard::on_turn_end`], for a driver that charges its own work between the steps.
     #[doc(hidden)]
     #[inline]
     pub fn begin_turn(&mut self) {
@@ -187,12 +195,11 @@ impl Shard {
         self.clients.budget.charge(cost);
     }
 
-    /// The first half of [`Shard::on_turn_end`]: one slice of each kind of deferred work. Returns whether events are
+    /// The second step of [`Shard::on_turn_end`]: one slice of each kind of deferred work. Returns whether events are
     /// left.
     #[doc(hidden)]
     #[inline]
     pub fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut Effects) -> bool {
-        self.liveness.withhold_after_pause(&mut self.clients, now.mono);
         (self.has_deferred_work() || self.reads().exceeds_memory_limit()) && self.catch_up(takes_requests, now, out)
     }
 

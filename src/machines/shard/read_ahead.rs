@@ -79,6 +79,8 @@ impl Shard {
         read_ahead.stuck_since.get_or_insert(last_active);
         self.liveness.touch(c, now.mono);
         self.clients.conns.recount(conn);
+        // Reading ahead can fill half of the memory between two ticks, so the other shards are told at once.
+        self.clients.allowance.borrow(&self.settings, self.clients.memory());
     }
 
     /// Moves the next piece to the input, if the connection has room for requests. Returns whether it has.

@@ -406,6 +406,7 @@ impl ClientSockets {
         now: Now,
         out: &mut Effects,
     ) -> bool {
+        machine.withhold_after_pause(now);
         self.flush(machine, engine, now, out);
         if takes_requests {
             self.run_handshakes(machine, engine, now, out);

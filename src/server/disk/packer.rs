@@ -9,7 +9,7 @@ use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant, SystemTime};
 
 use futures_lite::FutureExt;
 use ringkeeper_state::journal::SegmentId;
@@ -24,7 +24,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender,
 use super::bulk::{Bulk, Job, Lane};
 use super::bulk_file::{NewFile, ReadAhead};
 use super::files::DataDirs;
-use super::read_throttle::{ReadThrottle, ThrottledFile};
+use super::read_throttle::{READ_BYTES, ReadThrottle, ThrottledFile};
 use super::spare::Spare;
 use super::write_throttle::{JournalActivity, WriteThrottle};
 
@@ -177,8 +177,32 @@ impl Packer {
                 return unfinished.map(|outcome| outcome.err().unwrap_or(PackOutcome::Skipped));
             }
         };
+        let modified = before.modified();
+        let draft = packed.close(move |draft| complete(draft.file(), &front, modified?).map(|()| draft)).await?;
+        // `publish` reads what is missing, and reports any error.
+        let _ = self.fetch(draft.file()).await;
         let files = self.files.clone();
-        packed.close(move |draft| files.publish(segment, &before, &front, draft)).await
+        self.lane.unblock(move || files.publish(segment, &before, draft)).await
+    }
+
+    /// Reads a file into the page cache at the throttle's pace. The rests are taken here, because other jobs wait for
+    /// the thread that makes the blocking calls.
+    async fn fetch(&self, file: &File) -> io::Result<()> {
+        let file = Arc::new(file.try_clone()?);
+        for offset in (0..).step_by(READ_BYTES) {
+            if let Some(rest) = self.files.read_throttle.rest(Instant::now()) {
+                self.lane.sleep(rest).await;
+            }
+            let (file, throttle) = (file.clone(), self.files.read_throttle.clone());
+            let read = move || {
+                let (file, mut piece) = (ThrottledFile::new(file, &throttle, Some(Instant::now())), Vec::new());
+                file.read_at(offset, READ_BYTES, &mut piece).map(|()| piece.len())
+            };
+            if self.lane.unblock(read).await? < READ_BYTES {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Writes all but the front, and returns that; or why the segment is left as it is.
@@ -240,6 +264,17 @@ fn begin(dirs: &DataDirs, segment: SegmentId) -> io::Result<Result<(Packing, Fil
     })
 }
 
+/// Makes a packed file whole and durable. The call blocks.
+fn complete(packed: &File, front: &[u8], modified: SystemTime) -> io::Result<()> {
+    packed.write_all_at(front, 0)?;
+    // The time shows an operator when the segment was written.
+    let _ = packed.set_modified(modified);
+    packed.sync_all()?;
+    // To check the bytes that were written to the page cache would prove nothing.
+    let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
+    Ok(())
+}
+
 /// The steps that block.
 #[derive(Clone)]
 struct Files {
@@ -251,16 +286,10 @@ struct Files {
 }
 
 impl Files {
-    /// Completes the packed file, reads it back, and gives it the name of the file that was `before`.
-    fn publish(&self, segment: SegmentId, before: &Metadata, front: &[u8], draft: Draft) -> io::Result<PackOutcome> {
+    /// Checks the packed file, and gives it the name of the file that was `before`.
+    fn publish(&self, segment: SegmentId, before: &Metadata, draft: Draft) -> io::Result<PackOutcome> {
         let (path, packed) = (self.dirs.segment_path(segment), draft.file());
-        packed.write_all_at(front, 0)?;
-        // The time shows an operator when the segment was written.
-        let _ = packed.set_modified(before.modified()?);
-        packed.sync_all()?;
-        // To read it from the page cache would prove nothing.
-        let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);
-        Packed::open(segment, &ThrottledFile::new(packed, &self.read_throttle, None))?
+        Packed::open(segment, &CachedFile(packed))?
             .ok_or_else(|| io::Error::other("it does not read back"))?
             .check()?;
         let _ = rustix::fs::fadvise(packed, 0, None, rustix::fs::Advice::DontNeed);

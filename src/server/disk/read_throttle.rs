@@ -1,7 +1,7 @@
 //! Paces the reads that no client waits for: packing a segment, checking a snapshot, and indexing the history.
 //!
 //! A write of the journal waits for the reads that the disk got before it. So each of these reads is short, and all of
-//! them together use the disk for at most a quarter of the time, however fast the disk is.
+//! them together use the disk for a quarter of the time. They use more only if one read takes over 33 ms.
 
 use std::borrow::Borrow;
 use std::fs::File;

@@ -605,6 +605,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
                 }
                 let Some(shard) = &mut self.shard else { return true };
                 let since = *self.closing_since.get_or_insert(now.mono);
+                shard.machine.withhold_after_pause(now);
                 while shard.machine.continue_work(false, now, &mut self.shard_out) {}
                 let done = shard.sockets.close_all(&mut self.engine, &mut shard.machine, now);
                 done || now.mono.millis_since(since) >= LAST_REPLIES_MS

@@ -60,6 +60,8 @@ pub trait ShardMachine: Send + 'static {
     #[doc(hidden)]
     fn charge(&mut self, _nanos: u64) {}
     #[doc(hidden)]
+    fn withhold_after_pause(&mut self, _now: Now) {}
+    #[doc(hidden)]
     fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {
         if takes_requests {
             self.on_turn_end(now, out);
@@ -185,6 +187,10 @@ impl ShardMachine for shard::Shard {
     #[inline]
     fn charge(&mut self, nanos: u64) {
         self.charge(nanos);
+    }
+    #[inline]
+    fn withhold_after_pause(&mut self, now: Now) {
+        self.withhold_after_pause(now);
     }
     #[inline]
     fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {

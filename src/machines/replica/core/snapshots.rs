@@ -229,6 +229,11 @@ impl Snapshots {
         self.is_asked_for || self.open.is_some()
     }
 
+    /// Whether a purge waits until a snapshot has been read back.
+    pub(super) fn is_reading_back(&self) -> bool {
+        self.checking.is_some()
+    }
+
     /// Whether the open one is getting its name.
     pub fn is_closing(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.closing)

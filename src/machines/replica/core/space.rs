@@ -185,7 +185,7 @@ impl Space {
         self.is_full || self.level == Level::Short && (self.keeps_files || !has_surplus)
     }
 
-    pub fn is_blocked(&self) -> bool {
+    fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }
 
@@ -520,6 +520,7 @@ impl Storage {
             return true;
         }
         if self.snapshots.space.keeps_files {
+            self.snapshots.space.is_purging = self.snapshots.is_reading_back();
             return false;
         }
         let volumes = self.snapshots.space.room.map(|room| room.volumes).unwrap_or_default();

@@ -278,6 +278,18 @@ fn a_queued_event_never_leaves_if_no_new_lease_comes() {
 }
 
 #[test]
+fn a_queued_reply_never_leaves_after_a_long_pause() {
+    let mut rig = member();
+    let conn = with_queued_event(&mut rig);
+    rig.send(conn, &ping());
+    rig.pass_ms(8_000);
+    rig.shard.withhold_after_pause(rig.now);
+    assert!(rig.output(conn).is_empty());
+    rig.tick();
+    assert_eq!(rig.out.close, [crate::shard::Close { conn, abort: true }]);
+}
+
+#[test]
 fn an_expired_lease_resets_a_client_whose_socket_is_full() {
     let mut rig = member();
     let conn = with_queued_event(&mut rig);

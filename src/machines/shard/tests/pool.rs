@@ -150,3 +150,21 @@ fn the_listings_of_one_shard_leave_another_its_share() {
     second.tick();
     assert_eq!(second.shard.clients.allowance.for_listings(0), 1_000);
 }
+
+#[test]
+fn shards_that_read_ahead_between_two_ticks_cost_no_connection() {
+    const TOTAL: usize = 16 << 20;
+    let mut rigs: [Rig; 4] = shards(4, |settings| settings.allowance.memory_bytes = TOTAL);
+    let pings = ping().repeat(4_000);
+    for rig in &mut rigs {
+        let conn = rig.connect();
+        rig.shard.output(conn).resize(limits::CONN_OUTPUT_PAUSE_BYTES, 0);
+        while rig.shard.wants_input(conn) {
+            rig.send(conn, &pings);
+        }
+    }
+    rigs.iter_mut().for_each(Rig::tick);
+    assert!(rigs.iter().all(|rig| rig.out.close.is_empty()));
+    let used: usize = rigs.iter().map(|rig| rig.shard.clients.memory()).sum();
+    assert!((TOTAL / 4..TOTAL * 7 / 8).contains(&used), "{used} bytes");
+}

@@ -67,7 +67,7 @@ impl DiskStalls {
         self.files_ms = if writes_files { self.files_ms + elapsed_ms } else { 0 };
         let waited_ms = self.longest_ms();
         let is_warning_due = waited_ms / WARN_EVERY_MS > before_ms / WARN_EVERY_MS;
-        if is_warning_due && !core.storage.snapshots.space.is_blocked() {
+        if is_warning_due && !core.storage.snapshots.space.is_full() {
             let disk = if self.files_ms > STALL_MS { "dataDir" } else { "dataLogDir" };
             tracing::warn!(
                 code = "RK3111",
