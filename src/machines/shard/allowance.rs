@@ -28,6 +28,8 @@ pub(super) struct AllowanceShare {
     /// What the clients of all shards have left, and this shard's even part of that.
     free_bytes: usize,
     spare_bytes: usize,
+    /// The limit for this shard and the others in its pool.
+    pooled_bytes: usize,
     /// The memory of the other shards' clients.
     others_bytes: usize,
     /// What the names of listed parents may take beyond this shard's part, because other shards keep few names.
@@ -58,7 +60,7 @@ impl AllowanceShare {
     pub(super) fn retune(&mut self, settings: &Settings, used: usize) {
         let Allowance { memory_bytes, watches, client_watches, identities } = settings.allowance;
         let share = memory_bytes.div_ceil(usize::from(settings.shard_count.max(1)));
-        (self.memory_bytes, self.spare_bytes) = (share, share);
+        (self.memory_bytes, self.spare_bytes, self.pooled_bytes) = (share, share, share);
         self.watches = (watches > 0).then(|| ServerLimit::new(watches, settings.shard_count));
         (self.client_watches, self.identities) = (client_watches, identities);
         self.borrow(settings, used);
@@ -69,7 +71,7 @@ impl AllowanceShare {
     pub(super) fn borrow(&mut self, settings: &Settings, used: usize) {
         let Some(others) = self.reported_bytes.report(used) else { return };
         let (total, shards) = (settings.allowance.memory_bytes, usize::from(settings.shard_count.max(1)));
-        (self.others_bytes, self.free_bytes) = (others, total.saturating_sub(others + used));
+        (self.pooled_bytes, self.others_bytes, self.free_bytes) = (total, others, total.saturating_sub(others + used));
         self.spare_bytes = self.free_bytes / shards;
         let wanted = (used + self.spare_bytes).saturating_sub((others + used).saturating_sub(total));
         self.memory_bytes = wanted.max(total.div_ceil(shards));
@@ -95,10 +97,9 @@ impl AllowanceShare {
         self.memory_bytes.saturating_sub(used).max(by_use as usize)
     }
 
-    /// Whether `used` bytes are less than half of this shard's limit, or leave half of the server's memory free.
+    /// Whether `used` bytes, with those of the other shards, leave half of the server's memory free.
     pub(super) fn is_below_half(&self, used: usize) -> bool {
-        let total = self.others_bytes + self.reported_bytes.reported() + self.free_bytes;
-        used < self.memory_bytes / 2 || self.others_bytes + used < total / 2
+        self.others_bytes + used < self.pooled_bytes / 2
     }
 
     /// Whether `more` bytes fit beside the `used` ones. Borrows them at once if need be: a long read grows faster than
@@ -118,9 +119,7 @@ impl AllowanceShare {
     #[inline]
     fn permits_watches(&mut self, table: &WatchTable, conn: ConnId, more: usize) -> bool {
         (self.client_watches == 0 || table.path_count_of(conn.slot) + more <= self.client_watches)
-            && self.watches.is_none_or(|limit| {
-                table.watch_count() + more <= limit.left_by(self.reported_watches.report(table.watch_count()))
-            })
+            && self.watches.is_none_or(|limit| self.reported_watches.reserve(limit, table.watch_count(), more))
     }
 
     /// Tells the other shards of the watches that were set or have ended, if their number is limited.

@@ -89,7 +89,7 @@ impl Outstanding {
     /// A shard that only reads has nothing to report, and leaves the pool's cache lines alone.
     #[inline]
     pub fn on_turn_end(&mut self) {
-        if self.requests | self.reported_requests.reported() != 0 {
+        if self.requests | self.reported_requests.reported() | self.reported_large_bytes.reported() != 0 {
             self.borrow();
         }
     }
@@ -129,12 +129,7 @@ impl Outstanding {
     /// Whether a request of this length exceeds the limit for large requests.
     #[inline]
     pub fn refuses_large(&mut self, bytes: usize) -> bool {
-        self.large(bytes) > 0 && self.large_bytes + bytes > self.large_bytes_max()
-    }
-
-    #[cold]
-    fn large_bytes_max(&mut self) -> usize {
-        self.limits.large_bytes.left_by(self.reported_large_bytes.report(self.large_bytes))
+        self.large(bytes) > 0 && !self.reported_large_bytes.reserve(self.limits.large_bytes, self.large_bytes, bytes)
     }
 
     /// Whether the request throttle holds every request back.

@@ -55,6 +55,16 @@ impl Usage {
         let sum = if own == before { total.load(Relaxed) } else { total.fetch_add(own.wrapping_sub(before), Relaxed) };
         Some(sum - before)
     }
+
+    /// Whether this shard may use `more` beside its `own`. It reports before it decides, so that two shards cannot
+    /// both take what is left. The shard's next report ends the reservation.
+    pub fn reserve(&mut self, limit: ServerLimit, own: usize, more: usize) -> bool {
+        let fits = own + more <= limit.left_by(self.report(own + more));
+        if !fits {
+            self.report(own);
+        }
+        fits
+    }
 }
 
 /// A limit of the whole server, with one shard's even share of it.
@@ -71,7 +81,7 @@ impl ServerLimit {
 
     /// What is left for this shard while the other shards use `others`; see [`Usage::report`].
     #[inline]
-    pub fn left_by(self, others: Option<usize>) -> usize {
+    fn left_by(self, others: Option<usize>) -> usize {
         others.map_or(self.share, |others| self.total.saturating_sub(others))
     }
 

@@ -97,6 +97,22 @@ fn watches_count_on_all_shards_together() {
 }
 
 #[test]
+fn shards_that_ask_at_the_same_time_do_not_both_get_what_is_left() {
+    let mut rigs: [Rig; 2] = shards(4, |settings| {
+        settings.allowance.watches = 1;
+        (settings.large_request_bytes, settings.large_requests_bytes_max) = (Some(1000), 2500);
+    });
+    let conns = rigs.each_mut().map(Rig::connect);
+    for ((rig, conn), is_first) in rigs.iter_mut().zip(conns).zip([true, false]) {
+        // No turn ends between the two shards.
+        rig.shard.on_bytes(conn, &exists(1, "/a", true), rig.now, &mut rig.out);
+        assert_eq!(heads(&rig.output(conn)), [(1, if is_first { -101 } else { -125 })]);
+        rig.shard.on_bytes(conn, &write(1500), rig.now, &mut rig.out);
+        assert_eq!(rig.is_closed(conn), !is_first);
+    }
+}
+
+#[test]
 fn all_shards_take_their_tokens_from_one_bucket() {
     let throttle = ConnectionThrottle { tokens: 8, fill_time_ms: 1000, ..Default::default() };
     let [mut first, mut second] = shards(4, |settings| settings.connection_throttle = throttle);
@@ -166,5 +182,5 @@ fn shards_that_read_ahead_between_two_ticks_cost_no_connection() {
     rigs.iter_mut().for_each(Rig::tick);
     assert!(rigs.iter().all(|rig| rig.out.close.is_empty()));
     let used: usize = rigs.iter().map(|rig| rig.shard.clients.memory()).sum();
-    assert!((TOTAL / 4..TOTAL * 7 / 8).contains(&used), "{used} bytes");
+    assert!((TOTAL / 4..TOTAL * 5 / 8).contains(&used), "{used} bytes");
 }
