@@ -132,8 +132,11 @@ impl Kept {
             self.share(class);
         }
         while self.count.get() > KEPT_MAX {
-            if !self.free_one(Class(self.victim.get())) {
-                self.victim.set((self.victim.get() + 1) % CLASSES);
+            let victim = self.victim.get();
+            self.free_one(Class(victim));
+            // If an empty class stayed the victim, it would lose each block that it gets.
+            if self.lists[victim].len.get() == 0 {
+                self.victim.set((victim + 1) % CLASSES);
             }
         }
     }
@@ -311,5 +314,14 @@ mod tests {
             let class = Class::of(Layout::new::<[u8; 400]>()).unwrap();
             assert!(kept.lists[class.0].len.get() >= BUNDLE && kept.count.get() <= KEPT_MAX);
         });
+    }
+
+    #[test]
+    fn a_small_size_takes_its_room_from_a_larger_one() {
+        drop((0..2 * KEPT_MAX).map(|_| Owned::new(480, 8, 1)).collect::<Vec<_>>());
+        let class = Class::of(Layout::new::<[u8; 100]>()).unwrap();
+        KEPT.with(|kept| kept.victim.set(class.0));
+        drop((0..BUNDLE).map(|_| Owned::new(100, 8, 2)).collect::<Vec<_>>());
+        KEPT.with(|kept| assert!(kept.lists[class.0].len.get() >= BUNDLE / 2));
     }
 }

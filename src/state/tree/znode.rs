@@ -40,12 +40,12 @@ struct ZnodeHeader {
 const _: () = assert!(size_of::<ZnodeHeader>() == 24);
 
 /// There is no data at all, which is not the same as empty data.
-const NO_DATA: u32 = 1 << 31;
+const NO_DATA: u32 = 1 << 29;
 /// The owner is not 0.
 const OWNED: u32 = 1 << 30;
 /// mzxid, mtime, version or aversion are not what a creation makes them.
-const CHANGED: u32 = 1 << 29;
-const PATH_BYTES: u32 = CHANGED - 1;
+const CHANGED: u32 = 1 << 31;
+const PATH_BYTES: u32 = NO_DATA - 1;
 
 /// The longest path there can be. No request is as long; code that reads paths from a file must check it.
 pub const PATH_BYTES_MAX: usize = PATH_BYTES as usize;
@@ -252,8 +252,9 @@ impl Znode {
     /// Bytes in front of the path.
     #[inline]
     fn extra_len(&self) -> usize {
-        let owner = if self.has(OWNED) { OWNER_BYTES } else { 0 };
-        owner + if self.has(CHANGED) { LATER_BYTES } else { 0 }
+        // Every access to the path or the data needs this. The index is the two top flags, OWNED and CHANGED.
+        static BYTES: [usize; 4] = [0, OWNER_BYTES, LATER_BYTES, OWNER_BYTES + LATER_BYTES];
+        BYTES[(self.header().path_bytes / OWNED) as usize]
     }
 
     #[inline]

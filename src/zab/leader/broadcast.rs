@@ -63,7 +63,8 @@ impl Leader {
         let point =
             if self.outstanding.is_empty() || self.awaits_activation() { Zxid::ZERO } else { self.quorum_point() };
         let view = self.views.next.as_ref().map(|next| Zxid(next.version));
-        let count = self.outstanding.iter().take_while(|next| next.zxid <= point && Some(next.zxid) != view).count();
+        let due = self.outstanding.partition_point(|next| next.zxid <= point);
+        let count = view.and_then(|view| self.outstanding.range(..due).position(|it| it.zxid == view)).unwrap_or(due);
         self.send_commits(count, out);
         for Outstanding { zxid, record } in self.outstanding.drain(..count) {
             self.last_committed = zxid;

@@ -589,10 +589,11 @@ impl Learner {
         let count = self.unacked.partition_point(|zxid| *zxid <= self.durable);
         let mut bytes = Vec::with_capacity(count * Packet::BARE_BYTES);
         // Proposals of an earlier epoch came with the synchronization. The leader expects no ACK for them.
-        for zxid in self.unacked.range(..count).filter(|zxid| Epoch::of(**zxid) == self.epoch) {
-            bytes.extend_from_slice(&Packet::bare_record(PacketKind::Ack, *zxid));
+        for zxid in self.unacked.drain(..count) {
+            if Epoch::of(zxid) == self.epoch {
+                bytes.extend_from_slice(&Packet::bare_record(PacketKind::Ack, zxid));
+            }
         }
-        self.unacked.drain(..count);
         if !bytes.is_empty() {
             out.push(LearnerEffect::Send { bytes: bytes.into() });
         }
