@@ -87,7 +87,7 @@ def main():
     print(f"| P | of a pipelined request at 10:1, on its client's shard | {pipelined:.2f} |")
     print(f"| U | the same without pipelining | {single:.2f} |")
     ceiling = 11 / replica
-    print("\n| shards on each of three members | million requests a second, not pipelined | pipelined |\n|--:|--:|--:|")
+    print("\n| shards on each member | million requests a second at 10:1, not pipelined | pipelined |\n|--:|--:|--:|")
     for count in 1, 2, 4, 6, 8, 16:
         rates = (min(ceiling, 3 * count / (own + (3 * count - 1) * apply / 11)) for own in (single, pipelined))
         print(f"| {count} | {' | '.join(f'{rate:.1f}' for rate in rates)} |")
