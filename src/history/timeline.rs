@@ -4,8 +4,6 @@
 //! - The *floor* of a journal is the id of its first segment.
 //! - The *bounds* are the configured limits on the history's age and size.
 //! - A *gap* is a range of zxids that is damaged, or that the member skipped by loading its leader's snapshot.
-//!
-//! `mark(..)` is always true in a release. Tests make it false to disable the branch.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;

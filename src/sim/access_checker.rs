@@ -3,8 +3,6 @@
 //! Access rules are a file in which the operator grants permissions on subtrees. They apply in addition to the ACLs of
 //! znodes. A forbidden request must be refused with the right error, and an allowed request must not be refused
 //! (invariants 76 to 79).
-//!
-//! `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use std::iter::successors;
 use std::rc::Rc;

@@ -2,8 +2,6 @@
 //!
 //! A client's transaction must come from a request that was really sent. It must be committed only once, in the
 //! session's order, and must equal the transaction that `write_model` computes.
-//!
-//! `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,8 +2,7 @@
 //!
 //! They cover every operation of the protocol, on a small number of paths, so that clients affect each other.
 //!
-//! `chance(n)` is true in `n` of 1000 cases. `mark("name")` is true unless a test switches that branch off, to prove
-//! that the branch is needed.
+//! `chance(n)` is true in `n` of 1000 cases.
 //!
 //! Citations with "parity" refer to `tests/parity/zookeeper.md`, which describes the behaviour of Apache ZooKeeper.
 

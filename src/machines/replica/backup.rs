@@ -1,7 +1,6 @@
 //! Backup and restore on a running server: takes a snapshot for the operator, or replaces all data with a backup.
 //!
-//! The *driver* is the code that performs I/O for the replica: the real server or the simulator. `mark("…")` is
-//! always true in a release. Tests make it false to disable the branch.
+//! The *driver* is the code that performs I/O for the replica: the real server or the simulator.
 
 use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::Frozen;

@@ -4,7 +4,6 @@
 //!
 //! - A *lease* is the time for which the leader has confirmed that a session cannot expire.
 //! - *Withheld* output waits for a new lease, or for a packet from a *quiet* client, whose ping is overdue.
-//! - `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 

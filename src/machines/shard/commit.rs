@@ -6,7 +6,6 @@
 //! - A *visit* serves one connection until its budget of CPU time is used up.
 //! - To *touch* a session is to record that its client is alive.
 //! - A *lease* is the time for which the leader has confirmed that a session cannot expire.
-//! - `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Entry, written};

@@ -16,7 +16,6 @@
 //! Terms:
 //!
 //! - The *driver* is the I/O layer that owns the sockets and calls the shard.
-//! - `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 //! - `Lease::led` is when the leader last had a quorum. The leader has received all touches up to `Lease::reported`.
 //! - `Lease::life(t, timeout)` is about one timeout after `t`, and `Lease::window(t, timeout)` about a third of that.
 

@@ -6,7 +6,6 @@
 //! Terms:
 //!
 //! - To *touch* a session is to record that its client is alive.
-//! - `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 //! - `wide.narrow` converts a client's 64-bit xids to 32 bits.
 
 use std::collections::VecDeque;

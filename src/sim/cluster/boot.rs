@@ -6,7 +6,6 @@
 //! Conventions:
 //!
 //! - A *sabotage* is a bug that a test injects, to prove that the checks find it.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use ringkeeper_machines::replica::{EmptyDisk, ReplicaSettings, TreeLimit, prepared_zxid};
 use ringkeeper_machines::shard::{Pool, Shard};

@@ -3,8 +3,6 @@
 //! A *touch* is any sign of activity of a session. A session may expire only after its whole timeout has passed since
 //! its last touch reached the leader. If the client fell silent under an earlier leader, the timeout counts from its
 //! last answered request.
-//!
-//! `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,6 @@
 //! Conventions:
 //!
 //! - `chance(n)` is true in `n` of 1000 cases.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 //! - A *lease* is the time for which a member may answer a session without a new message from the leader.
 
 use ringkeeper_state::mail::Lease;

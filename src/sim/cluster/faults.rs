@@ -5,7 +5,6 @@
 //! Conventions:
 //!
 //! - `chance(n)` is true in `n` of 1000 cases.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use ringkeeper_wire::marks::mark;
 

@@ -8,7 +8,6 @@
 //! - `chance(n)` is true in `n` of 1000 cases.
 //! - `txn_zxid(zxid)` returns `zxid`, unless its counter is 0. Such a zxid only marks the start of an epoch, so
 //!   the result is the last transaction before that epoch.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use ringkeeper_machines::replica::PeerPort;
 use ringkeeper_wire::base::ServerId;

@@ -9,7 +9,6 @@
 //! - `chance(n)` is true in `n` of 1000 cases.
 //! - `txn_zxid(zxid)` returns `zxid`, unless its counter is 0. Such a zxid only marks the start of an epoch, so
 //!   the result is the last transaction before that epoch.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 //! - A *lease* is the time for which a member may answer a session without a new message from the leader.
 
 use ringkeeper_wire::base::Epoch;

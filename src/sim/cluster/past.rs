@@ -15,7 +15,6 @@
 //!
 //! - `chance(n)` is true in `n` of 1000 cases.
 //! - A *sabotage* is a bug that a test injects, to prove that the checks find it.
-//! - `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

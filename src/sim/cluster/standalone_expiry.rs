@@ -11,8 +11,6 @@
 //! s.
 //!
 //! A *touch* is any activity that keeps a session alive. For ensembles, see the less exact `expiry.rs`.
-//!
-//! `mark("name")` is true unless a test switches that branch off, to prove that the branch is needed.
 
 use std::collections::{BTreeMap, VecDeque};
 

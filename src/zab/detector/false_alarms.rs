@@ -1,7 +1,5 @@
 //! Raises a learner's timeout for its leader above `ringkeeper.leaderTimeoutMs` after a *false alarm*: the learner left
 //! a silent leader, which then turned out to be alive. This keeps stalling hosts from causing repeated elections.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::marks::mark;

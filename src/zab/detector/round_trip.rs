@@ -1,7 +1,5 @@
 //! Estimates the round-trip time to one peer, from the duration of dials (outgoing connection attempts) and of answers
 //! to requests.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::marks::mark;
 

@@ -1,7 +1,5 @@
 //! Decides what a learner does about a leader that has been silent for too long: wait, reconnect, or start an election.
 //! The evidence is the other voters' answers, collected in a [`Suspicion`]. S1 to S4 are the rules in `links.md`.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Epoch, Instant, ServerId};
 use ringkeeper_wire::marks::mark;

@@ -3,8 +3,6 @@
 //! Voters pass on each other's votes, so the best candidate can win although it reaches no quorum itself. It could then
 //! never lead. Such a candidate *withdraws*: it marks its own vote so that others do not adopt it. The mark is a
 //! comment in the notification's list of servers, which Apache ZooKeeper and earlier releases ignore.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 

@@ -12,8 +12,6 @@
 //! The old voters may not know the joiner, so it sends its own `server.N` line as a comment in its view. That line has
 //! the quorum ports on which the joiner listens now. It switches to the ports of the next view only when that view is
 //! active.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::sync::Arc;
 

@@ -2,8 +2,6 @@
 //! synchronizes a quorum with its log. A server *promises* an epoch by storing it as acceptedEpoch.
 //!
 //! A *view* is a version of the ensemble's list of servers.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Epoch, Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{AckEpoch, LearnerInfo, PROTOCOL_VERSION, Packet, PacketKind};

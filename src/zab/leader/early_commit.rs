@@ -2,8 +2,6 @@
 //!
 //! The leader sends the last zxid on its own disk to each follower that forms a quorum with it. That follower can then
 //! commit the transactions that both disks have, without waiting for COMMIT.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::codec::lease::DURABLE;
 use ringkeeper_wire::codec::peer::Packet;

@@ -12,8 +12,6 @@
 //! - [`Terms`] are the fields of a lease request or answer. In an answer, `age_ms` is the time since a quorum last
 //!   confirmed the leader.
 //! - The *oracle* (`oraclePath`) lets one of two voters lead alone.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::VecDeque;
 

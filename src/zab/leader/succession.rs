@@ -1,8 +1,6 @@
 //! The leader's part in a handover: it chooses a successor, and sends it the state that only a leader has.
 //!
 //! A *handover* is a planned change of leader.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeSet;
 

@@ -13,8 +13,6 @@
 //! syncs all the time delays no writes on other members.
 //!
 //! Apache's leader answers without asking a quorum (ZK: Leader.processSync).
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::{Packet, PacketKind};

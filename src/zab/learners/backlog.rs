@@ -14,8 +14,6 @@
 //!
 //! The effect `TellDrained` asks the caller for `on_drained` when the socket has taken all data. `ReadOn` asks it for
 //! the next piece of the stretch.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeSet;
 use std::fmt;

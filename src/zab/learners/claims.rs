@@ -5,8 +5,6 @@
 //! known.
 //!
 //! A synchronization is expensive, so a learner that keeps reconnecting gets one only after a pause.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Instant, LinkId, ServerId, Zxid};
 use ringkeeper_wire::codec::peer::Packet;

@@ -1,8 +1,6 @@
 //! One learner's link: its id, the stage of its synchronization, and the packets that it may send in each stage.
 //!
 //! A *lease* is the leader's confirmation that lets a member serve its clients for a limited time.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::net::IpAddr;
 

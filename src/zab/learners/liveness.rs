@@ -7,7 +7,6 @@
 //! Terms:
 //!
 //! - A *lease* is the leader's confirmation that lets a member serve its clients for a limited time.
-//! - `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 //! - A link's `Ability` is the learner's protocol level. `PlainZab` has no leases.
 
 use std::collections::BTreeMap;

@@ -19,8 +19,6 @@
 //! the old one may have lost it. Receivers tolerate duplicates.
 //!
 //! Bad input closes at most the link that it came on. ZK: QuorumCnxManager.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 mod foreign;
 mod peer;

@@ -3,8 +3,6 @@
 //! does not.
 //!
 //! To *dial* is to open a connection.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, ServerId};

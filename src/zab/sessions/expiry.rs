@@ -9,8 +9,6 @@
 //! For example, with a timeout of 12 s and a last touch at 0, the session normally expires at 12 s. If a silent member
 //! may have served until 2 s, it expires at 14 s. If this leader saw the touch and all members have leases, the result
 //! is never later than 21 s.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::limits::LEASE_FLOOR_MS;
 use ringkeeper_wire::marks::mark;

@@ -2,8 +2,6 @@
 //!
 //! A session may reconnect to another member meanwhile, which is called a *move*. So the member can resume serving only
 //! in an epoch in which it learns of every such move.
-//!
-//! `mark(..)` is always true in a server. Tests switch a mark off to show that its branch is needed.
 
 use std::ops::RangeInclusive;
 

@@ -7,8 +7,6 @@
 //! lists are limited to a share of each window, so that they cannot crowd out the data.
 //!
 //! A *lease* is the leader's confirmation that lets a member serve its clients for a limited time.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::VecDeque;
 

@@ -16,8 +16,6 @@
 //! Times here are signed milliseconds of the driver's clock, because a touch may be older than this process.
 //!
 //! A *lease* is the leader's confirmation that lets a member serve its clients for a limited time.
-//!
-//! `mark("..")` is always true in a release build. Tests can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 

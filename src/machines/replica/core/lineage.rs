@@ -18,8 +18,7 @@
 //!
 //! The server acknowledges, votes, starts regular snapshots and purges only in *Same*. `grid.rs` lists all transitions.
 //!
-//! The *driver* is the code that performs I/O for the replica: the real server or the simulator. `mark("…")` is
-//! always true in a release. Tests make it false to disable the branch.
+//! The *driver* is the code that performs I/O for the replica: the real server or the simulator.
 
 use ringkeeper_state::journal::{DiskEffect, Reach, SegmentId, Succession};
 use ringkeeper_state::mail::{self, ToShard};

@@ -15,8 +15,7 @@
 //! A *lineage* is a journal with its snapshots. A snapshot from the leader, or a restore, starts a new lineage that
 //! replaces the old files.
 //!
-//! The *driver* is the code that performs I/O for the replica: the real server or the simulator. `mark("…")` is
-//! always true in a release. Tests make it false to disable the branch.
+//! The *driver* is the code that performs I/O for the replica: the real server or the simulator.
 
 mod sparing;
 

@@ -7,7 +7,6 @@
 //!
 //! - The *driver* is the code that performs I/O for the replica: the real server or the simulator.
 //! - A *lineage* is a snapshot with the journal after it.
-//! - `mark("…")` is always true in a release. Tests make it false to disable the branch.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -28,7 +28,6 @@
 //! - A session's *owner* is its connection on this server, or the member through which its client is connected.
 //! - A *lease* is the limited time for which the leader allows a member to answer its clients.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 //!
 //! Source: ZK: FollowerRequestProcessor, LearnerHandler, Leader.propose, FollowerZooKeeperServer.
 

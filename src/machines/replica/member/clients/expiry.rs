@@ -18,7 +18,6 @@
 //!
 //! - A *lease* is the limited time for which the leader allows a member to answer its clients.
 //! - A session's *owner* is its connection on this server, or the member through which its client is connected.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 

@@ -8,8 +8,6 @@
 //! With slow disks, the commit can take long. So after 100 ms a copy of the grant is sent early, and the client is
 //! connected. The *shard*, the part of the server that has the connection, still delays the client's reads. It releases
 //! them when the original grant arrives with the commit.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -19,7 +19,6 @@
 //! - A *planned epoch* is announced by the leader, as in a handover, and needs no election.
 //! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
 //!   above logs each reconnection of a session.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_state::mail::metrics::Extra;
 use ringkeeper_state::mail::{AnswerKind, Service};

@@ -34,7 +34,6 @@
 //! - A *shard* serves a part of the client connections, from its own copy of the tree.
 //! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
 //!   above logs each reconnection of a session.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::VecDeque;
 

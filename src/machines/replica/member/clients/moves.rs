@@ -5,7 +5,6 @@
 //! connection of that session (`zab/sessions.md`, rule O2).
 //!
 //! A session's *owner* is its connection on this server, or the member through which its client is connected.
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,6 @@
 //! member keeps its clients connected.
 //!
 //! A *planned epoch* is announced by the leader, as in a handover, and needs no election.
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeSet;
 

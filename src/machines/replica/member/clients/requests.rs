@@ -14,8 +14,6 @@
 //!
 //! A *shard* serves a part of the client connections. An `Origin` identifies one connection. Answers wait for their
 //! commit in the `ReleaseQueue`, and then go to the shards.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::num::NonZeroU64;

@@ -9,7 +9,6 @@
 //! member may enter read-only mode next.
 //!
 //! A session's *owner* is its connection on this server, or the member through which its client is connected.
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 //!
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 

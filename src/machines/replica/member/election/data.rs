@@ -1,8 +1,6 @@
 //! Decides whether a member may vote with its data, and makes memory match the disk before each election.
 //!
 //! The *driver* is the code that does this member's I/O.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 use ringkeeper_wire::marks::mark;

@@ -3,8 +3,6 @@
 //! During a synchronization the log is *ahead of its epoch*: it has transactions of a later epoch than currentEpoch. If
 //! the synchronization fails, the member removes them by writing a snapshot of its earlier state. So disk space is
 //! reserved for that snapshot.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::marks::mark;

@@ -6,7 +6,6 @@
 //!
 //! - During a *hold*, a member keeps its clients connected while it waits for the next epoch.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 pub mod credentials;
 pub mod data;

@@ -1,7 +1,5 @@
 //! Detects that this member's disk has stalled, so that the member can warn the operator and avoid delaying an
 //! election. A *term* is one attempt of this server to lead.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::Instant;
 use ringkeeper_wire::marks::mark;

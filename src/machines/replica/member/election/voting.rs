@@ -10,7 +10,6 @@
 //!
 //! - The *ensemble identity* is an id that shows which ensemble the data belongs to.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -2,7 +2,6 @@
 //! in sync with the leader for [`STABLE_MS`].
 //!
 //! A *lease* is the limited time for which the leader allows a member to answer its clients.
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::marks::mark;

@@ -8,7 +8,6 @@
 //!
 //! - A *planned epoch* is announced by the leader, as in a handover, and needs no election.
 //! - A *lease* is the limited time for which the leader allows a member to answer its clients.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeSet;
 

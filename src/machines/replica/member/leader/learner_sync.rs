@@ -7,7 +7,6 @@
 //!
 //! - A *master* is a server with learners: the leader, or a follower that serves observers.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 //!
 //! Source: ZK: LearnerHandler.syncFollower.
 

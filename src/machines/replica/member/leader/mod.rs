@@ -8,7 +8,6 @@
 //! - During a *hold*, a member keeps its clients connected while it waits for the next epoch.
 //! - A *planned epoch* is announced by the leader, as in a handover, and needs no election.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 //!
 //! Source: ZK: Leader, LearnerHandler, LeaderZooKeeperServer.
 

@@ -7,7 +7,6 @@
 //!
 //! - A session's *owner* is its connection on this server, or the member through which its client is connected.
 //! - A *lease* is the limited time for which the leader allows a member to answer its clients.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Connect};

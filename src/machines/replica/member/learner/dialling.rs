@@ -4,8 +4,6 @@
 //! take load off the leader. A newly elected leader may not be listening yet. So the learner retries a few times, or
 //! for as long as the leader's election port shows that it is running.
 //!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
-//!
 //! Source: ZK: Learner.connectToLeader, QuorumPeer.findLearnerMaster, Observer.
 
 use bytes::Bytes;

@@ -8,8 +8,6 @@
 //!   quorum without it.
 //!
 //! After a snapshot from either kind of leader, mismatches are ignored until one digest has matched.
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,6 @@
 //!
 //! - A *lease* is the limited time for which the leader allows a member to answer its clients.
 //! - `cx.steps` calls a Zab state machine, and queues its effects to be carried out after the current handler.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 //!
 //! Source: ZK: Follower, Observer, ObserverMaster, FollowerZooKeeperServer.processObserverRequest (quorum 13).
 

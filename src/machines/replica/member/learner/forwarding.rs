@@ -22,7 +22,6 @@
 //! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
 //!   above logs each reconnection of a session.
 //! - The answer `Hangup` closes a client's connection without a reply.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Submit};

@@ -11,7 +11,6 @@
 //! - The *mesh* is the set of connections between election ports.
 //! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
 //!   above logs each reconnection of a session.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::codec::vote::Notification;

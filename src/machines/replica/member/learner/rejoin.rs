@@ -4,7 +4,6 @@
 //! its epoch, so the follower need not truncate them: it only acknowledges the proposals once more.
 //!
 //! During a *hold*, a member keeps its clients connected while it waits for the next epoch.
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use std::collections::VecDeque;
 

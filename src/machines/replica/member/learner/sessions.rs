@@ -8,7 +8,6 @@
 //! - A session's *owner* is its connection on this server, or the member through which its client is connected.
 //! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
 //!   above logs each reconnection of a session.
-//! - `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_state::mail::{Answer, AnswerKind, Connect};
 use ringkeeper_state::session::Owner;

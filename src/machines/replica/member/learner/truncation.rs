@@ -1,6 +1,4 @@
 //! TRUNC: a learner drops the proposals that its leader lacks, and keeps its clients (`core/truncation.rs`).
-//!
-//! `mark("…")` is always true in a release build. A test can make it false, to disable the branch that it guards.
 
 use ringkeeper_state::mail::AnswerKind;
 use ringkeeper_wire::base::Zxid;
