@@ -69,8 +69,8 @@ def bad_days():
         until("degraded", "leader follower silent", *dead_first, says=["nothing listens", "Do not stop server"])
 
         leader.kill()
-        missing = ",".join(str(sid) for sid in sorted([leader.sid, other.sid]))
-        alone = until("no quorum", "looking silent silent", *at(asked), says=[f"at least 1 of the servers {missing}", "help recover"])
+        missing = " and ".join(str(sid) for sid in sorted([leader.sid, other.sid]))
+        alone = until("no quorum", "looking silent silent", *at(asked), says=[f"at least 1 of servers {missing}", "help recover"])
         expect(alone["members"][asked.sid - 1]["zxid"], f"the survivor's zxid is missing: {alone}")
         listed = f"{leader.admin}, {asked.admin},{other.admin}"
         until("no quorum", "looking silent silent", "--server", asked.where, "--admin", listed)
@@ -123,7 +123,7 @@ def other_ports():
     try:
         cluster[3].launch()
         found = until("no quorum", "looking silent silent", "--server", cluster.hosts, "--admin", cluster[3].admin,
-                      says=["1 of 3 voters", "at least 1 of the servers 1,2."])
+                      says=["1 of 3 voters", "at least 1 of servers 1 and 2."])
         expect([(it["id"], it["address"]) for it in found["members"]] == [(it.sid, it.where) for it in cluster.members], found)
     finally:
         cluster.close()

@@ -106,7 +106,7 @@ def test_voters_without_data_are_named(ensemble: Make) -> None:
     desk = Desk(made := ensemble(start=False))
     made[1].launch()
     made[2].launch()
-    until(desk, ["status"], "Start server 3. A new ensemble needs all voters", "servers 1,2 have no data")
+    until(desk, ["status"], "Start server 3. A new ensemble needs all voters", "servers 1 and 2 have no data")
     made[3].launch()
     made.settle()
     desk.run("shell", "create", "/app")

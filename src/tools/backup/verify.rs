@@ -43,7 +43,7 @@ fn summary(Contents { zxid, tree, ensemble, .. }: &Contents) -> Value {
 fn file(path: &Path, report: fn(&str)) -> Result<Value, String> {
     let contents = Contents::load(path)?;
     contents.compare_digests().map_err(with_path(path))?;
-    report(&format!("The backup is whole: {contents}."));
+    report(&format!("The backup is intact: {contents}."));
     report(&format!("The backup is from {}.", contents.ensemble));
     if let Some(time) = contents.last_write() {
         report(&format!("Its newest value was written at {}.", utc(time)));
@@ -101,7 +101,7 @@ fn check_directory(path: &Path, report: fn(&str)) -> Result<Value, String> {
     directory::lone_snapshot_warning(path)?.inspect(|warning| report(warning));
     match newest {
         Some((newest, mut summary, ensemble)) if errors.is_empty() => {
-            report(&format!("The backup is whole: {newest}. Every digest is the one that the server had."));
+            report(&format!("The backup is intact: {newest}. Every digest is the one that the server had."));
             report(&format!("The backup is from {ensemble}."));
             summary["gaps"] = json!(ranges.len() - 1);
             Ok(summary)

@@ -18,7 +18,7 @@ use ringkeeper_zab::{Member, View};
 use super::listing::{self, Form};
 use super::roll::EnsembleClient;
 use super::steps::{Change, NextStep};
-use super::{PROGRESS, comma_separated, with_progress};
+use super::{PROGRESS, server_list, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct MemberArgs {
@@ -181,10 +181,11 @@ pub fn member(args: &MemberArgs) -> Result<(), String> {
                 .map_err(|error| cannot_ask(listing::without_session(&error, &ensemble, form)))?;
             listing::print(&roll, &ensemble, form);
             let out_of_sync: Vec<_> = roll.view.members.keys().filter(|id| strict && !roll.is_in_step(**id)).collect();
+            let verb = if out_of_sync.len() == 1 { "is" } else { "are" };
             return out_of_sync
                 .is_empty()
                 .then_some(())
-                .ok_or_else(|| cannot_ask(format!("server {} is not in sync", comma_separated(out_of_sync))));
+                .ok_or_else(|| cannot_ask(format!("{} {verb} not in sync", server_list(out_of_sync))));
         }
         Verb::Set(wanted) => return set::run(&wanted, args, &mut ensemble),
         Verb::Add { line } => (Some(line), None, false),
@@ -223,9 +224,9 @@ fn warn_of_lagging_voters(roll: &Roll, new: &Member) {
     let out_of_sync: Vec<ServerId> = roll.view.voters().filter(|id| *id != new.id && !roll.is_in_step(*id)).collect();
     if !out_of_sync.is_empty() {
         errln!(
-            "server {} may have missed this change; if it comes back and refuses server {} (RK3001), add the address of {} to its \
+            "{} may have missed this change. If such a server comes back and refuses server {} (RK3001), add the address of {} to its \
              ringkeeper.peerAddresses",
-            comma_separated(&out_of_sync),
+            server_list(&out_of_sync),
             new.id,
             new.hosts().collect::<Vec<_>>().join(" and ")
         );
@@ -343,11 +344,9 @@ pub fn ok_to_stop(args: &OkToStopArgs) -> Result<(), String> {
             outln!("{}", serde_json::json!({ "ok": true, "stopping": ids, "in_step": remaining_voters }))
         }
         Err(why) if args.json => outln!("{}", crate::failure_json(why)),
-        Ok([ids, remaining_voters]) => outln!(
-            "ok to stop server {}: {} are in sync and form a quorum",
-            comma_separated(ids),
-            comma_separated(remaining_voters)
-        ),
+        Ok([ids, remaining_voters]) => {
+            outln!("ok to stop {}: a quorum stays in sync ({})", server_list(ids), server_list(remaining_voters))
+        }
         Err(_) => {}
     }
     answer.map(drop)
@@ -379,7 +378,7 @@ fn wait_until_safe_to_stop(args: &OkToStopArgs) -> Result<[Vec<i64>; 2], String>
                     .and(undialable.may_stop(&roll, &ids))
                 {
                     _ if ids.is_empty() => "the first server in --server does not report its id; give its ID".into(),
-                    Err(why) => format!("without server {}, {why}", comma_separated(&ids)),
+                    Err(why) => format!("without {}, {why}", server_list(&ids)),
                     Ok(()) => {
                         undialable.sentences().for_each(|it| errln!("warning: {it}"));
                         let remaining_voters =

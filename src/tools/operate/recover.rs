@@ -21,7 +21,7 @@ use sha2::{Digest, Sha256};
 use super::disk::Disk;
 use super::inspect::COMPARED_TRANSACTIONS;
 use super::summary::{Summary, TransactionLimit};
-use super::{comma_separated, refound, with_path, with_progress};
+use super::{comma_separated, refound, server_list, with_path, with_progress};
 
 #[derive(Clone, Debug, Args)]
 pub struct RecoverArgs {
@@ -163,9 +163,9 @@ fn refusal(why: &NoRecovery) -> String {
         NoRecovery::NotLost(id) => format!("server {id} is a survivor; take it out of --lost [RK6003]"),
         NoRecovery::Stranger(id) => format!("server {id} is not a member of this ensemble [RK6003]"),
         NoRecovery::Unaccounted(ids) => format!(
-            "nothing is known of server {}. If its disk exists, add a file with its `ringkeeper inspect ZOO_CFG --json`. \
-             If it is permanently lost, name it in --lost [RK6003]",
-            comma_separated(ids)
+            "nothing is known of {}. If a server's disk exists, add a file with the output of its \
+             `ringkeeper inspect ZOO_CFG --json`. If the disk is permanently lost, name the server in --lost [RK6003]",
+            server_list(ids)
         ),
         NoRecovery::Twice(id) => {
             format!("there are two different disks of server {id}; leave out the file that is out of date [RK6004]")

@@ -13,6 +13,7 @@ use super::backups::Ages;
 use super::observe::{Observed, Server};
 use super::verdict::{Condition, Finding, Level, Verdict};
 use crate::operate::roll::release;
+use crate::operate::server_list;
 use crate::shell::text::sanitize;
 
 #[derive(Serialize)]
@@ -164,8 +165,8 @@ fn sentence(Finding { servers, what, .. }: &Finding) -> String {
         ([], _) => what.clone(),
         ([only], Some(_)) => format!("server {only} {what}"),
         ([only], None) => format!("server {only}: {what}"),
-        (_, Some(plural)) => format!("servers {} {plural}", servers.join(",")),
-        (_, None) => format!("servers {}: {what}", servers.join(",")),
+        (_, Some(plural)) => format!("{} {plural}", server_list(servers)),
+        (_, None) => format!("{}: {what}", server_list(servers)),
     }
 }
 

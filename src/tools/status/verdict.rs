@@ -18,8 +18,8 @@ use serde::Serialize;
 
 use super::backups::Ages;
 use super::observe::{Observed, Server};
-use crate::operate::comma_separated;
 use crate::operate::roll::{APACHE, LIST_REFUSED, release};
+use crate::operate::server_list;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Condition {
@@ -137,7 +137,7 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
             }
             others if others.is_empty() => report_out_of_sync(server, Some(roll), has_quorum, found),
             others => {
-                let what = format!("has the data of another ensemble than server {} (RK3207)", comma_separated(others));
+                let what = format!("has the data of another ensemble than {} (RK3207)", server_list(others));
                 found.add(Level::Problem, Some(server), what, CHOOSE_DATA);
             }
         }
@@ -156,7 +156,7 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
     }
     let unmatched = unmatched(observed, roll);
     if !unmatched.is_empty() {
-        let what = format!("the addresses cannot be matched with the ids of servers {}", comma_separated(&unmatched));
+        let what = format!("the addresses cannot be matched with the ids of {}", server_list(&unmatched));
         found.add(Level::Note, None, what, "Add the client ports to the server.N lines in zoo.cfg.");
     }
     if observed.is_list_from_startup {
@@ -175,7 +175,7 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
         && !observed.servers.iter().any(|it| it.is_port_unknown)
     {
         let what = "one more failure can stop all writes";
-        found.add(Level::Warning, None, what, format!("Do not stop server {}.", comma_separated(critical_voters)));
+        found.add(Level::Warning, None, what, format!("Do not stop {}.", server_list(critical_voters)));
     }
     let releases = BTreeSet::from_iter(observed.servers.iter().filter_map(Server::version).map(release));
     if releases.len() > 1 {
@@ -250,19 +250,16 @@ fn quorum_advice(observed: &Observed, roll: &Roll) -> String {
             .into();
     }
     if !without_data.is_empty() && !roll.view.voters().any(can_vote) {
-        return format!(
-            "Start server {}. A new ensemble needs all voters for its first election.",
-            comma_separated(missing)
-        );
+        return format!("Start {}. A new ensemble needs all voters for its first election.", server_list(missing));
     }
     match roll.view.is_hierarchical() {
-        true => format!("Bring back server {}. {RECOVER}", comma_separated(missing)),
+        true => format!("Bring back {}. {RECOVER}", server_list(missing)),
         false => {
             let needed = (all / 2 + 1).saturating_sub(roll.view.voters().filter(|id| can_vote(*id)).count());
             if needed >= missing.len() {
-                return format!("Bring back server {}. {RECOVER}", comma_separated(missing));
+                return format!("Bring back {}. {RECOVER}", server_list(missing));
             }
-            format!("Bring back at least {needed} of the servers {}. {RECOVER}", comma_separated(missing))
+            format!("Bring back at least {needed} of {}. {RECOVER}", server_list(missing))
         }
     }
 }
@@ -470,9 +467,7 @@ fn check_jute_maxbuffer(observed: &Observed, found: &mut Findings) {
         servers.entry(limit).or_default().push(name);
     }
     if servers.len() > 1 {
-        let each = Vec::from_iter(
-            servers.iter().map(|(limit, names)| format!("{limit} on server {}", comma_separated(names))),
-        );
+        let each = Vec::from_iter(servers.iter().map(|(limit, names)| format!("{limit} on {}", server_list(names))));
         let next =
             "Set the same value on all members. Until then, a large write can succeed on one and fail on another.";
         found.add(Level::Warning, None, format!("jute.maxbuffer differs: {}", each.join("; ")), next);
@@ -508,8 +503,7 @@ fn check_access_rules(observed: &Observed, found: &mut Findings) {
         ("rules", fingerprints, "Give all members the same access file, send them SIGHUP, and check their logs."),
         ("modes", modes, "Give all members the same ringkeeper.accessMode, and send them SIGHUP."),
     ] {
-        let each =
-            Vec::from_iter(groups.iter().map(|(value, names)| format!("{value} on server {}", comma_separated(names))));
+        let each = Vec::from_iter(groups.iter().map(|(value, names)| format!("{value} on {}", server_list(names))));
         if each.len() > 1 {
             found.add(Level::Warning, None, format!("the access {what} differ: {}", each.join("; ")), next);
         }

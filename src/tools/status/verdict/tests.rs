@@ -42,14 +42,14 @@ fn each_state_has_its_condition_and_its_next_step() {
     use Condition::*;
     for (states, condition, words) in [
         ("leader follower follower observer", Good, "3 of 3 voters are in sync, and server 1 leads"),
-        ("leader follower", Good, "Do not stop server 1,2."),
-        ("leader follower silent", Degraded, "Do not stop server 1,2."),
+        ("leader follower", Good, "Do not stop servers 1 and 2."),
+        ("leader follower silent", Degraded, "Do not stop servers 1 and 2."),
         ("leader follower looking", Degraded, "server 3 is looking for a leader or catching up"),
         ("leader follower-7 follower-9", Degraded, "server 2 is 7 transactions behind"),
         ("leader follower follower!", Degraded, "server 3 is unhealthy: disk"),
-        ("follower unknown unknown", Degraded, "servers 2,3 were not asked"),
-        ("looking unknown unknown", NoQuorum, "at least 1 of the servers 2,3"),
-        ("looking silent silent silent silent", NoQuorum, "at least 2 of the servers 2,3,4,5"),
+        ("follower unknown unknown", Degraded, "servers 2 and 3 were not asked"),
+        ("looking unknown unknown", NoQuorum, "at least 1 of servers 2 and 3"),
+        ("looking silent silent silent silent", NoQuorum, "at least 2 of servers 2, 3, 4 and 5"),
         ("looking looking silent", NoQuorum, "an election may be under way"),
         ("leader silent silent observer", NoQuorum, "1 of 3 voters answer"),
         ("follower follower silent", NoQuorum, "server 3 is unreachable"),
@@ -67,9 +67,9 @@ fn an_address_that_tells_no_id_is_counted_and_no_id_is_guessed() {
     for (members, addresses, last_is_observer, words) in [
         ("unknown unknown unknown", "silent silent looking", false, "NO QUORUM: 1 of 3 voters answer"),
         ("unknown unknown unknown", "silent looking looking", false, "server h1:2181 is unreachable"),
-        ("looking unknown unknown", "silent looking", false, "with the ids of servers 2,3"),
+        ("looking unknown unknown", "silent looking", false, "with the ids of servers 2 and 3"),
         ("looking silent unknown unknown", "silent looking", true, "NO QUORUM: 2 of 4 members answer"),
-        ("leader follower follower unknown unknown", "silent looking", false, "Do not stop server 1,2,3."),
+        ("leader follower follower unknown unknown", "silent looking", false, "Do not stop servers 1, 2 and 3."),
         ("leader unknown unknown", "silent looking", false, "NO QUORUM: 2 of 3 voters answer"),
     ] {
         let mut observed = ensemble(members);
@@ -149,12 +149,14 @@ fn members_must_agree_on_the_access_rules() {
             .findings
             .into_iter()
             .filter(|it| it.level == Level::Warning && it.what.contains("access"));
-        String::from_iter(found.map(|it| format!("{} {} {}", comma_separated(it.servers), it.what, it.next)))
+        String::from_iter(
+            found.map(|it| format!("{} {} {}", crate::operate::comma_separated(it.servers), it.what, it.next)),
+        )
     };
     let all = "leader follower follower";
     assert_eq!(warnings(all, &[]) + &warnings(all, &["report a"; 3]), "");
     assert_eq!(warnings("leader follower looking", &["enforce a"; 2]), "");
-    assert!(warnings(all, &["enforce a", "enforce b", "enforce a"]).contains("a on server 1,3; b on server 2"));
+    assert!(warnings(all, &["enforce a", "enforce b", "enforce a"]).contains("a on servers 1 and 3; b on server 2"));
     assert!(warnings(all, &["enforce a", "enforce a", "report a"]).contains("report on server 3"));
     let with_apache = warnings(all, &["enforce a"; 2]);
     assert!(with_apache.starts_with("3 has no access rules") && with_apache.contains("Apache"), "{with_apache}");
