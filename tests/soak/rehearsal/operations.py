@@ -53,7 +53,7 @@ def rolling_restart(world, _):
 def replaced_disk(world, dice):
     host = world.victim(dice)
     say(f"{host} gets a new disk")
-    follow("replace-disk", "ok-to-stop", replace={"wait 2": f"wait {host.sid}", "zk2": host.name})
+    follow("replace-disk", "ok-to-stop", replace={"ok-to-stop 2": f"ok-to-stop {host.sid}", "zk2": host.name})
     host.new_disk()
     write_myid(host)
     follow("replace-disk", "systemctl start", "status", {"zk2": host.name})
