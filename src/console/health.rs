@@ -62,7 +62,7 @@ type Check = (&'static str, Level, fn(&Observations<'_>) -> CheckResult, &'stati
 
 #[rustfmt::skip]
 const CHECKS: &[Check] = &[
-    ("Readiness", Level::Bad, ready, "RingkeeperNoLeader", "Start the voters that are down, and check the network between them."),
+    ("Readiness", Level::Bad, ready, "RingkeeperNoLeader", "Fix the cause that is shown. If there is no leader, start the voters that are down, and check the network between them."),
     ("Quorum", Level::Warning, quorum, "RingkeeperQuorumAtRisk", "Do not stop any member. Bring back the missing member, or add a voter."),
     ("Members", Level::Warning, members, "RingkeeperMemberBehind", "Look at that member's log, its disk and its network."),
     ("Flapping", Level::Bad, flapping, "RingkeeperMemberRestarts", "Look for crashes in that member's log, and check its network."),
@@ -263,9 +263,9 @@ fn findings(observed: &Observations<'_>) -> Vec<Finding> {
 }
 
 async fn all_findings(user: &User) -> Result<Vec<Finding>, Failure> {
-    // Access rules have a report mode, which allows everything but records what it would refuse. `require` makes that
-    // record, and `require_administrator` does not. The operator thus learns that enforcing would break a health
-    // monitor.
+    // Access rules have a report mode, which allows everything but records what it would refuse. Only `require`
+    // makes that record, so it is called in addition to `require_administrator`. The record warns the operator that
+    // enforcing the rules would lock out a health monitor.
     for action in [Action::Read, Action::SetAcl] {
         user.require(action, "/").await?;
     }

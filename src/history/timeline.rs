@@ -473,8 +473,8 @@ impl<'a> Timeline<'a> {
         }
         Ok(found.map(|first| {
             format!(
-                "A clock went back, so this time occurred twice: once before zxid {first}, and again at {zxid}, which is shown. \
-                 Name a zxid to be exact."
+                "A clock went back, so the requested time occurred twice: before zxid {first}, and again at zxid {zxid}. \
+                 The later one is used. To choose exactly, give a zxid instead of a time."
             )
         }))
     }

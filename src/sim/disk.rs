@@ -60,7 +60,7 @@ pub struct Disk {
     open_snapshot: Option<OpenSnapshot>,
     /// Deleted files whose directory has not been synced since. They may come back.
     unlinked: Vec<Unlinked>,
-    /// Snapshots that have come back in this way. The journal behind them may be missing.
+    /// Deleted snapshots that a power failure has brought back. The journal segments that follow them may be gone.
     reappeared: BTreeSet<i64>,
     /// (segment, offset) of the last landed batch. Damage to this batch would look like a torn write.
     last_batch: Option<(u64, u64)>,
@@ -408,7 +408,7 @@ impl Disk {
         }
         let (last_segment, last_offset) = self.last_batch?;
         let candidates: Vec<u64> = self.segments.range(..=last_segment).map(|(id, _)| *id).collect();
-        // A start does not read old segments, so damage in them is seldom noticed.
+        // Prefer the last segment: startup does not read old segments, so damage there is seldom noticed.
         let segment = if rng.chance(700) { last_segment } else { *rng.pick(&candidates) };
         let length = self.segments.get(&segment).map_or(0, Vec::len);
         let end = if segment == last_segment { last_offset as usize } else { length };

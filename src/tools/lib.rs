@@ -21,7 +21,8 @@ pub fn with_code(error: impl std::fmt::Display, code: &str) -> String {
 }
 
 /// Advice that is appended to an error when an admin port does not answer.
-pub const OPEN_ADMIN_PORT: &str = "admin.enableServer=false turns the admin port off; to open it to this host only, set \
+pub const OPEN_ADMIN_PORT: &str = "The admin port is off if the server has admin.enableServer=false. To open it \
+    to the server's own host only, set \
     admin.enableServer=true, admin.serverAddress=127.0.0.1 and a free admin.serverPort, and restart the server";
 
 /// Parses a session id in hexadecimal, as ZooKeeper prints it, or in decimal, as Kafka does.

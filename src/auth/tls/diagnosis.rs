@@ -19,15 +19,16 @@ pub type StoreNames = (&'static str, &'static str);
 const WEAK_ALGORITHMS: &str =
     "SHA-1, MD5, DSA, RSA below 2048 bits, and curves other than P-256, P-384, P-521 and Ed25519";
 
-const UNSUPPORTED_PSS: &str = "RSA-PSS with a key of that type, or with a salt that is not as long as the hash";
+const UNSUPPORTED_PSS: &str = "RSA-PSS keys, and RSA-PSS signatures whose salt and hash differ in length";
 
 /// Lists the certificates that Java accepts and ringkeeper refuses. `check-config` prints this because it cannot see
 /// the peers' certificates. `differences.md` has the same list.
 pub fn unlike_java() -> String {
     format!(
-        "TLS: unlike Java, this server refuses certificates with {WEAK_ALGORITHMS}; {UNSUPPORTED_PSS}; an issuer whose name has another \
-         string type, case or spacing than in its own certificate; names outside a trusted authority's \
-         constraints; a required policy that is met only by a mapping, or by an inhibited anyPolicy (`ringkeeper help differences`)"
+        "TLS: unlike Java, this server refuses certificates that use {WEAK_ALGORITHMS}. It refuses {UNSUPPORTED_PSS}. \
+         A certificate must spell its issuer's name exactly as the issuer's own certificate does. Its names must be within \
+         the name constraints of a trusted CA. It cannot meet a required policy through a policy mapping or an inhibited \
+         anyPolicy. See `ringkeeper help differences`"
     )
 }
 
@@ -95,7 +96,7 @@ fn explain_certificate(error: &CertificateError, trust: &str) -> String {
             "cannot be verified, because the list of revoked certificates has expired; renew the list".to_owned()
         }
         BadSignature => {
-            format!("has a signature that is wrong or weak, or not supported; ringkeeper refuses {WEAK_ALGORITHMS}, and {UNSUPPORTED_PSS}")
+            format!("has a signature that is wrong or weak, or not supported; ringkeeper refuses {WEAK_ALGORITHMS}. It also refuses {UNSUPPORTED_PSS}")
         }
         InvalidPurpose => {
             "is not meant for this use; its extended key usage needs clientAuth for a client and serverAuth for a server. \

@@ -41,7 +41,7 @@ pub fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, String> {
         let base64_text: String = body.trim_matches('-').replace("\\n", "").split_whitespace().collect();
         let bytes = STANDARD_PAD_INDIFFERENT
             .decode(base64_text)
-            .map_err(|_| section_error("has characters that are not base64, or lacks some"))?;
+            .map_err(|_| section_error("is not valid base64: characters are wrong or missing"))?;
         // Every section is a DER sequence, except for EC parameters, which may be just a curve's id.
         if label != "EC PARAMETERS" && der::take(&mut &bytes[..], SEQUENCE).is_none() {
             return Err(section_error("is incomplete"));

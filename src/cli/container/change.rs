@@ -61,8 +61,9 @@ pub fn check(links: &[String]) -> Result<(), StartError> {
         links.first().filter(|_| !links.iter().any(|it| it.starts_with(&running) || running.starts_with(it)))
     {
         let text = format!(
-            "pods with {new} could not join the running ones, which have {running}. Change tls.quorum and auth.quorum one mode \
-             at a time. To change ports or names, set replicaCount=0 first. To change the members, use an upgrade [RK1508]"
+            "the new pods ({new}) would be unable to join the running pods ({running}). Change tls.quorum and auth.quorum one \
+             step at a time: off, accept, use, require. To change ports or names, set replicaCount=0 first. If this is a \
+             rollback that changes the number of members, use `helm upgrade` instead [RK1508]"
         );
         return Err(StartError { text, exit_code: 2 });
     }

@@ -41,7 +41,9 @@ pub fn file_of(name: &str) -> Result<PathBuf, String> {
     match name {
         _ if name.contains('/') && Path::new(name).file_name().is_some() => Ok(name.into()),
         _ if is_name(name) => Ok(profiles_dir()?.join(format!("{name}{EXTENSION}"))),
-        _ => Err(format!("{name:?} is not the name of a profile: use letters, digits, `.`, `-` and `_`")),
+        _ => Err(format!(
+            "{name:?} is not the name of a profile: start with a letter or digit, and use only letters, digits, `.`, `-` and `_`"
+        )),
     }
 }
 

@@ -9,8 +9,8 @@
 //! values written since its backup began. Any other caller must start with a new snapshot.
 //!
 //! Each member knows only its own callers. A backup that switches members therefore proves its position with the
-//! checksum of its last transaction. If it has only a snapshot so far, it can ask the snapshot's member for that
-//! checksum.
+//! checksum of its last transaction. A backup that has only a snapshot has no transaction yet. It asks the member
+//! that sent the snapshot for the checksum of the last transaction that the snapshot includes.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;

@@ -20,7 +20,7 @@ fn verdict(is_good: bool, body: Value) -> Verdict {
 /// A server that is loading its data or has no quorum counts as live, because a restart would not help it.
 pub(super) async fn live(State(control): State<Control>) -> Verdict {
     let (is_live, reason) = match control.machines.survey(SurveyKind::Totals).await {
-        Ok(_) => (true, "every core answers".to_owned()),
+        Ok(_) => (true, "every executor responds".to_owned()),
         Err(why) => (why == Unanswered::Starting, why.to_string()),
     };
     verdict(is_live, json!({ "live": is_live, "reason": reason }))

@@ -144,6 +144,7 @@ impl Replica {
         // A member must be the established leader. A standalone server must have completed a journal write.
         match self.member.as_ref().map_or(self.core.storage.has_durable_batch, |member| member.role.orders_writes()) {
             true => Ok(()),
+            false if self.member.is_none() => Err("This server is still starting. Try again when it serves clients"),
             false => Err("Send the snapshot to the leader only, which passes it to all members. The admin command \
                           `leader` shows which server leads"),
         }

@@ -112,7 +112,8 @@ fn epoch_warnings(backup: Zxid, last_write: WallMs, now: WallMs) -> Vec<String> 
     if now.0.saturating_add(CLOCK_SKEW_MAX_MS) < last_write.0 {
         warnings.push(format!(
             "this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
-             clocks first: zxids will be above the backup's, but may repeat those of an earlier restore.",
+             clocks before you start them, because new zxids are derived from the clock. With a wrong clock, they are still \
+             above the backup's, but may repeat those of an earlier restore.",
             utc(now),
             utc(last_write)
         ));

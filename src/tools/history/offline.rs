@@ -115,7 +115,7 @@ fn committed_part(dirs: &DataDirs, files: &HistoryFiles, durable: Reach) -> (Rea
         Some(committed_range) => {
             let warning = format!(
                 "The journal has transactions after zxid {}, but this member has not recorded them as committed. \
-                 `ringkeeper inspect --transactions` lists them.",
+                 The history leaves them out. `ringkeeper inspect --transactions` lists them.",
                 committed_range.through
             );
             (committed_range, Some(warning))

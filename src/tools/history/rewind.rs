@@ -152,7 +152,8 @@ fn rewind(shell: &Shell, args: &UndoArgs) -> Outcome {
         current_state.subtree().znodes.iter().find(is_missed).filter(|_| !target.only_missing)
     {
         return Err(Kind::Other.because(format!(
-            "{path} was written before that time, but the history lacks that write; try again; nothing was changed [RK8020]"
+            "{path} was last written before the requested time, but the state from the history does not include that \
+             write; nothing was changed; try again [RK8020]"
         )));
     }
     if !past_state.znodes.is_empty() {
@@ -241,7 +242,7 @@ fn narrow_to_accident(
         && found.leftovers.is_none()
     {
         note(&format!(
-            "warning: other sessions deleted {} just before that. To bring these back, too, find the zxid of the \
+            "warning: other changes deleted {} just before that. To bring these back, too, find the zxid of the \
              first deletion with `ringkeeper history -r`, and undo with --to 'before ZXID' --only-missing.",
             plural(*deleted_before, "znode")
         ));

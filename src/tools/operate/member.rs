@@ -315,8 +315,8 @@ fn transient_reason(error: &Error, ensemble: &EnsembleClient) -> Result<String, 
         | Error::Refused(NewConfigNoQuorum | ReconfigInProgress | ThrottledOp | SessionMoved) => Ok(error.to_string()),
         Error::Refused(NoAuth) => Err(cannot_ask(match ensemble.options().login {
             Some(_) => {
-                "an access rule or the ACL of /zookeeper/config does not allow the change for this login: the password is wrong, \
-                 the user lacks the permission there, or this server lacks the superDigest"
+                "this login may not change the members. Check the password, and that the ACL and the access rule of \
+                 /zookeeper/config let this user write. For the super user, check that the server has its superDigest"
             }
             None => {
                 "an access rule or the ACL of /zookeeper/config does not allow the change; log in with --user \

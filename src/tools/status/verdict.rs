@@ -156,7 +156,7 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
     }
     let unmatched = unmatched(observed, roll);
     if !unmatched.is_empty() {
-        let what = format!("the addresses cannot be matched with the ids of {}", server_list(&unmatched));
+        let what = format!("it is unknown which addresses belong to {}", server_list(&unmatched));
         found.add(Level::Note, None, what, "Add the client ports to the server.N lines in zoo.cfg.");
     }
     if observed.is_list_from_startup {
@@ -439,8 +439,9 @@ fn check_connection_balance(observed: &Observed, found: &mut Findings) {
             let (percentage, port) =
                 (100 * (count - even_share) / count, server.admin.as_ref().map_or(8080, |it| it.address.at.port));
             let next = format!(
-                "On its host, move {percentage} % of them; their sessions survive: `curl -H 'Authorization: ip' -d \
-                 '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. With logins, TLS or admin.serverAddress: `ringkeeper help storms`"
+                "To move {percentage} % of these clients to other members, run this on that server's host: `curl -H 'Authorization: ip' -d \
+                 '{{\"percentage\":{percentage}}}' localhost:{port}/commands/shed_connections`. Their sessions survive. \
+                 If you use logins, TLS or admin.serverAddress, see `ringkeeper help storms`"
             );
             found.add(Level::Warning, Some(server), format!("holds {count} of {all} connections: an imbalance"), next);
         }

@@ -48,7 +48,7 @@ impl PacketStream {
     ///
     /// `field_bytes_max` (jute.maxbuffer and its extra size) bounds the data. It also bounds the sum of the client's
     /// identities, and [`limits::PEER_IDENTITIES_MAX`] bounds their number. Identities beyond these limits are dropped:
-    /// the client has fewer permissions then, but the link to its member goes on. An unknown type is not an error: see
+    /// the client may lose permissions, but the link between the members stays open. An unknown type is not an error: see
     /// [`PacketKind::Unknown`].
     #[inline(always)]
     pub fn next(&mut self, field_bytes_max: usize) -> Result<Option<Packet>, Malformed> {
@@ -82,11 +82,11 @@ impl PacketStream {
             self.front = Some(front);
             return lack.to_be_awaited();
         }
-        let Front { kind, zxid, data, auth, end, kept, .. } = front;
-        let whole = kept.as_deref().unwrap_or(&self.bytes[..]);
+        let Front { kind, zxid, data, auth, end, accepted, .. } = front;
+        let whole = accepted.as_deref().unwrap_or(&self.bytes[..]);
         let auth = auth.map(|start| self.identities.of(&whole[start..end]));
-        let data = match kept {
-            Some(kept) => data.map(|range| kept.slice(range)),
+        let data = match accepted {
+            Some(accepted) => data.map(|range| accepted.slice(range)),
             None => self.take(end, data),
         };
         Ok(Some(Packet { kind, zxid, data, auth }))
@@ -142,7 +142,7 @@ struct Front {
     left: i32,
     /// `None` until the identities exceed a limit. Then the accepted part of the packet moves here, out of the stream's
     /// buffer, so that the remaining identities can be discarded as they arrive.
-    kept: Option<Bytes>,
+    accepted: Option<Bytes>,
 }
 
 impl Front {
@@ -158,23 +158,24 @@ impl Front {
         // As in every vector, -1 is null and other negative counts are an empty vector (parity J-08).
         let left = partial.i32()?;
         let auth = (left != -1).then_some(start);
-        Ok(Front { kind, zxid, data, auth, end: partial.taken(), count: 0, left, kept: None })
+        Ok(Front { kind, zxid, data, auth, end: partial.taken(), count: 0, left, accepted: None })
     }
 
     fn read_identities(&mut self, bytes: &mut BytesMut, field_bytes_max: usize) -> Result<(), Lack> {
         while self.left > 0 {
-            // Once a limit is exceeded, the packet has been split off into `kept`, and the buffer starts at the next
+            // Once a limit is exceeded, the packet has been split off into `accepted`, and the buffer starts at the next
             // identity to discard.
-            let at = if self.kept.is_some() { 0 } else { self.end };
+            let at = if self.accepted.is_some() { 0 } else { self.end };
             let mut partial = Partial::new(&bytes[at..], field_bytes_max);
             partial.text()?;
             partial.text()?;
             let length = partial.taken();
             let vector_bytes = self.end - self.auth.unwrap_or_default() + length;
-            if self.kept.is_none() && (vector_bytes > field_bytes_max || self.count == limits::PEER_IDENTITIES_MAX) {
-                self.kept = Some(bytes.split_to(self.end).freeze());
+            if self.accepted.is_none() && (vector_bytes > field_bytes_max || self.count == limits::PEER_IDENTITIES_MAX)
+            {
+                self.accepted = Some(bytes.split_to(self.end).freeze());
             }
-            match self.kept {
+            match self.accepted {
                 Some(_) => bytes.advance(length),
                 None => self.end += length,
             }
@@ -188,14 +189,14 @@ impl Front {
 /// Decoded identities of clients, by their bytes. Every request carries identities, and most of them are the same few.
 #[derive(Debug, Default)]
 struct Identities {
-    kept: BTreeMap<Arc<[u8]>, AuthIds>,
-    /// The kept vector that was used last. A client's pipelined requests follow each other.
+    cache: BTreeMap<Arc<[u8]>, AuthIds>,
+    /// The cached vector that was used last. A client's pipelined requests follow each other.
     last: Option<(Arc<[u8]>, AuthIds)>,
 }
 
-/// How many vectors of identities are kept, and the longest that is kept, in bytes.
-const KEPT_MAX: usize = 256;
-const KEPT_BYTES_MAX: usize = 256;
+/// How many vectors of identities are cached, and the longest that is cached, in bytes.
+const CACHED_MAX: usize = 256;
+const CACHED_BYTES_MAX: usize = 256;
 
 impl Identities {
     /// The identities and the length of the vector that `bytes` begin with, if it is the same as the last one.
@@ -205,20 +206,20 @@ impl Identities {
         (vector.len() <= bytes_max && bytes.starts_with(vector)).then(|| (ids.clone(), vector.len()))
     }
 
-    /// Decodes a vector, or takes it from those that are kept. `vector` ends with a complete identity.
+    /// Decodes a vector, or takes it from those that are cached. `vector` ends with a complete identity.
     fn of(&mut self, vector: &[u8]) -> AuthIds {
-        if let Some((known, ids)) = self.kept.get_key_value(vector) {
+        if let Some((known, ids)) = self.cache.get_key_value(vector) {
             return self.last.insert((known.clone(), ids.clone())).1.clone();
         }
         let ids = decode_ids(vector);
         // Cache only a vector that has as many identities as its count says. `known_at` takes a cached vector's length
         // as the end of the packet, which would be wrong if identities had been dropped.
         let is_whole = vector.starts_with(&(ids.len() as i32).to_be_bytes());
-        if is_whole && vector.len() <= KEPT_BYTES_MAX {
-            if self.kept.len() >= KEPT_MAX {
-                self.kept.clear();
+        if is_whole && vector.len() <= CACHED_BYTES_MAX {
+            if self.cache.len() >= CACHED_MAX {
+                self.cache.clear();
             }
-            self.kept.insert(vector.into(), ids.clone());
+            self.cache.insert(vector.into(), ids.clone());
         }
         ids
     }
@@ -371,13 +372,13 @@ mod tests {
         let vector = |id: usize| request(&id.to_string(), b"").to_bytes().slice(16..);
         let [one, again] = [1, 1].map(|id| identities.of(&vector(id)));
         assert!(std::sync::Arc::ptr_eq(&one, &again));
-        for id in 0..3 * KEPT_MAX {
+        for id in 0..3 * CACHED_MAX {
             assert_eq!(*identities.of(&vector(id)), [Id::new("ip", &id.to_string())]);
-            assert!(identities.kept.len() <= KEPT_MAX);
+            assert!(identities.cache.len() <= CACHED_MAX);
         }
-        let long = request(&"x".repeat(KEPT_BYTES_MAX), b"").to_bytes().slice(16..);
-        let before = identities.kept.len();
+        let long = request(&"x".repeat(CACHED_BYTES_MAX), b"").to_bytes().slice(16..);
+        let before = identities.cache.len();
         assert_eq!(identities.of(&long).len(), 1);
-        assert_eq!(identities.kept.len(), before);
+        assert_eq!(identities.cache.len(), before);
     }
 }

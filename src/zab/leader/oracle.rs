@@ -1,5 +1,5 @@
-//! Leading alone: of two voters one is gone, and an oracle outside the ensemble says which of them may go on without
-//! the other (`oraclePath`).
+//! Lets one of two voters lead alone when the other is gone. An oracle outside the ensemble (`oraclePath`) decides
+//! which one may.
 //!
 //! The operator guarantees that the oracle never says yes to both; nothing here could detect that. So the oracle is
 //! asked again for every decision that needs a quorum, and an answer covers only what was ready when it was asked. As

@@ -475,7 +475,12 @@ impl DiskHandler<'_> {
         if self.storage.lineage.is_replacing_disk() {
             // This snapshot was to start a new lineage. Its rename may or may not have reached the disk, so it is
             // unknown whether the old or the new data is valid. Stop the server. The next start finds out.
-            return self.on_disk_failed(&format!("the snapshot that replaces the data: {what}"), out);
+            let reason = format!(
+                "the snapshot that was to replace this server's data cannot be written: {what}. The next start finds \
+                 out whether the old or the new data is on the disk. Make the disk writable (free space, repair, remount) \
+                 and start again"
+            );
+            return self.halt_for_disk(reason, out);
         }
         tracing::error!(
             code = "RK2105",

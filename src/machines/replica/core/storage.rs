@@ -110,13 +110,19 @@ impl DiskHandler<'_> {
     /// Stops the server after a failed journal write or sync, because the file's contents are then unknown. A new file
     /// that fails for lack of space is retried instead (`space.rs`).
     pub fn on_disk_failed(&mut self, what: &str, out: &mut Effects) {
-        self.storage.failed = true;
-        self.telemetry.metrics.count(Counter::UnrecoverableErrorCount);
-        out.halt.get_or_insert(Halt(format!(
+        let reason = format!(
             "the journal cannot be written: {what}. Nothing after {} was acknowledged and nothing before it is lost; \
              make the disk writable (free space, repair, remount) and start again",
             self.zxids.committed
-        )));
+        );
+        self.halt_for_disk(reason, out);
+    }
+
+    /// Stops the server, and lets it write nothing more. `reason` is the message for the operator.
+    pub fn halt_for_disk(&mut self, reason: String, out: &mut Effects) {
+        self.storage.failed = true;
+        self.telemetry.metrics.count(Counter::UnrecoverableErrorCount);
+        out.halt.get_or_insert(Halt(reason));
     }
 
     /// Starts writing the journal's next batch, unless the disk has failed, other files must be written first, or the

@@ -1,6 +1,7 @@
 //! The replica's metrics, and the timers behind them.
 //!
 //! Nearly everything is counted per batch, not per record, so that a write pays next to nothing for it.
+//! A *turn* is one iteration of the event loop.
 
 use std::collections::VecDeque;
 
@@ -15,7 +16,7 @@ use super::slow::SlowLog;
 use crate::admin::Survey;
 
 /// The tree's digest is recorded at every zxid that is a multiple of this. Reports show the last `DIGESTS_MAX` digests
-/// (parity FL-37).
+/// for the four-letter word `hash`, as on Apache (parity FL-37).
 const DIGEST_EVERY: i64 = 128;
 const DIGESTS_MAX: usize = 1024;
 
@@ -171,7 +172,7 @@ pub struct StartTimes {
 }
 
 impl Telemetry {
-    /// How long the start took; its driver measured it.
+    /// Records the startup times, which the I/O layer has measured.
     pub fn on_started(&mut self, times: &StartTimes) {
         let metrics = &mut self.metrics;
         metrics.add(Basic::Dbinittime, times.all_ms);

@@ -18,13 +18,13 @@ use super::{ClientSockets, SMALL_BYTES, get};
 use crate::executor::engine::{Engine, Outgoing, Sent};
 use crate::executor::machines::ShardMachine;
 
-/// What the turn's budget is charged for a send, beside its bytes.
+/// The fixed cost of one send, which counts against the turn's time budget. The cost per byte is added to it.
 const SEND_NANOS: u64 = 8_000;
 
 /// Output larger than this goes into the bulk queue.
 const BULK_BYTES: usize = 64 << 10;
 
-/// The connections with output for which no turn had time yet. The second queue is for bulk.
+/// Connections whose output waits for a turn with time to spare. Queue 0 has ordinary output, and queue 1 bulk output.
 #[derive(Default)]
 pub struct SendQueues([Queue; 2]);
 
@@ -96,7 +96,7 @@ impl ClientSockets {
         self.send_queues.0.iter_mut().for_each(|queue| queue.is_behind = !queue.conns.is_empty());
     }
 
-    /// Works off the shard's orders: `close`, `dirty` (has new output) and `resume` (may be read again).
+    /// Processes the shard's effects: `close`, `dirty` (has new output) and `resume` (may be read again).
     fn carry_out(
         &mut self,
         mut budget: BudgetNanos,

@@ -58,7 +58,10 @@ fn is_path(end: &str) -> bool {
 /// since. Subtrees whose history is hidden from this user are left out on both sides, and make the command fail.
 fn diff_with_past(shell: &Shell, ends: &CopyArgs, when: &When) -> Outcome {
     if !is_path(&ends.source) {
-        return Err(Kind::Usage.because(format!("{} has no history here; name a path", ends.source)));
+        return Err(Kind::Usage.because(format!(
+            "{}: a zk:, dir: or json: source has no history; give a plain znode path, such as /app",
+            ends.source
+        )));
     }
     let (mut old, mut hidden) = read_past(shell, &ends.source, when)?;
     // With `--data-dir`, the target is the newest state in that directory. No server is asked.

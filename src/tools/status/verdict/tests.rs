@@ -67,7 +67,7 @@ fn an_address_that_tells_no_id_is_counted_and_no_id_is_guessed() {
     for (members, addresses, last_is_observer, words) in [
         ("unknown unknown unknown", "silent silent looking", false, "NO QUORUM: 1 of 3 voters answer"),
         ("unknown unknown unknown", "silent looking looking", false, "server h1:2181 is unreachable"),
-        ("looking unknown unknown", "silent looking", false, "with the ids of servers 2 and 3"),
+        ("looking unknown unknown", "silent looking", false, "addresses belong to servers 2 and 3"),
         ("looking silent unknown unknown", "silent looking", true, "NO QUORUM: 2 of 4 members answer"),
         ("leader follower follower unknown unknown", "silent looking", false, "Do not stop servers 1, 2 and 3."),
         ("leader unknown unknown", "silent looking", false, "NO QUORUM: 2 of 3 voters answer"),

@@ -1,6 +1,6 @@
-//! The models of `sessions.md`. Stateright visits every state within their bounds.
+//! The models of the rules in `zab/sessions.md`. Stateright visits every state within their bounds.
 //!
-//! Each model is checked whole, and then without each of its rules, which must break the named promise.
+//! With all its rules, a model must satisfy every property. With any one rule removed, it must violate a named property.
 //! `RINGKEEPER_LARGE_MODELS=1` raises the bounds; `--nocapture` shows the state counts and the counterexamples.
 
 mod belief;

@@ -9,8 +9,8 @@
 //! In this file:
 //!
 //! - The *mesh* is the set of connections between election ports.
-//! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`, and a leader at `LogsMoves` or
-//!   above logs each reconnection of a session.
+//! - An `Ability` is a level of ringkeeper's protocol extensions. Apache is `PlainZab`. A leader at `TakesBack` or
+//!   above lets a learner rejoin the same epoch without disconnecting its clients.
 
 use ringkeeper_wire::base::{Instant, ServerId};
 use ringkeeper_wire::codec::vote::Notification;

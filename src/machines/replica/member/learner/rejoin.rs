@@ -3,7 +3,7 @@
 //! The leader sends TRUNC to its last commit, and then those proposals again. A leader never drops a proposal within
 //! its epoch, so the follower need not truncate them: it only acknowledges the proposals once more.
 //!
-//! During a *hold*, a member keeps its clients connected while it waits for the next epoch.
+//! This applies only to a follower that kept its clients connected while it had no leader, which is called a *hold*.
 
 use std::collections::VecDeque;
 

@@ -61,11 +61,15 @@ impl Member {
                     self.on_state_replaced(cx);
                 }
                 // The disk was readable at the start, and only this process writes to it.
-                Err(what) => cx.core.disk().on_disk_failed(&format!("it cannot be read again: {what}"), cx.out),
+                Err(what) => {
+                    let reason =
+                        format!("the data on the disk cannot be read again: {what}. Check the disk and start again");
+                    cx.core.disk().halt_for_disk(reason, cx.out);
+                }
             },
-            // `Below` undoes an unfinished synchronization. That is impossible during a journal write, so drop this
-            // result, and note that memory and disk still agree (`Same`). `DataState::reconcile_with_disk` requests the
-            // reload again when the disk is idle.
+            // `Below` discards what an unfinished synchronization has logged. That must wait for the journal write in
+            // progress. So drop the reloaded state; memory and disk still agree (`Same`).
+            // `DataState::reconcile_with_disk` requests the reload again when the disk is idle.
             Reload::Below(_) if !cx.core.storage.journal.is_idle() => cx.core.storage.lineage = LineageState::Same,
             // Go back to the state before the unfinished synchronization, and write it as a new snapshot.
             Reload::Below(_) => match state {
@@ -84,7 +88,8 @@ impl Member {
                         %what,
                         "cannot restore the state before an unfinished synchronization; requesting a snapshot"
                     );
-                    // The old state stays. A server without a vote reports no data, and so gets a snapshot.
+                    // Keep the state in memory, and give up the vote. This server then reports that it has no data, so
+                    // the leader sends a snapshot.
                     cx.core.storage.lineage = LineageState::Same;
                     self.data.may_vote = false;
                 }
@@ -99,8 +104,8 @@ impl Member {
                     }
                 }
                 Err(why) => {
-                    // TRUNC must reach exactly the leader's zxid. Otherwise a snapshot is needed (quorum 25, T-9,
-                    // D-11).
+                    // TRUNC must reach exactly the leader's zxid. Otherwise a snapshot is needed
+                    // (`zab/quorum.md`, section 25, rows T-9 and D-11).
                     tracing::error!(
                         code = "RK3203",
                         %why,
