@@ -146,7 +146,7 @@ def ok_to_stop():
     """Without reconfiguration, with no client port in any line, and with `srvr` as the only word."""
     with Cluster(["apache39", "ringkeeper", "ringkeeper"], ["ringkeeper"], settings="4lw.commands.whitelist=srvr\n") as cluster:
         ask, wait = ("ok-to-stop", "--server", cluster.hosts), ("--wait", "--timeout", LONG)
-        expect("server 1: 2,3 are" in command(*ask, *wait), "the first server is the one that is meant")
+        expect("server 1: a quorum stays in sync (servers 2 and 3)" in command(*ask, *wait), "the first server is the one that is meant")
         command(*ask, 2, 4, *wait)
         command(*ask, 2, 3, fails="not a quorum")
         command(*ask, 9, fails="not a member")
