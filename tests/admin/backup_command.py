@@ -86,7 +86,7 @@ def test_a_file_and_a_pipe_are_saved_verified_and_restored():
         assert "Saved" in backup("save", file, via=[server]) and file.stat().st_mode & 0o777 == 0o600
         piped = backup("save", "-", via=[server])
         for said in backup("verify", file), backup("verify", "-", input=gzip.compress(piped)):
-            assert "whole: 26 znodes" in said and "digest is the one" in said, said
+            assert "intact: 26 znodes" in said and "digest is the one" in said, said
         with server.client() as client:
             client.delete("/kept", recursive=True)
         backup("restore", file, via=[server], fails=["now:    5 znodes", "backup: 26 znodes", "--yes", "RK7014"])
@@ -196,7 +196,7 @@ def test_apache_gives_a_backup_and_takes_no_restore():
         with theirs.client() as client:
             fill(client, "/kept")
         backup("save", here / "backup", via=[theirs])
-        assert "whole: 26 znodes" in backup("verify", here / "backup")
+        assert "intact: 26 znodes" in backup("verify", here / "backup")
         backup("restore", here / "backup", "--yes", via=[theirs], fails=["runs Apache ZooKeeper"])
         backup("restore", here / "backup", "--yes", via=[theirs, ours], fails=["do not belong to one ensemble"])
         backup("save", "--follow", here / "current", via=[theirs], fails=["cannot send transactions", "RK7016"])
@@ -274,7 +274,7 @@ class Following:
         def has_it():
             self.said()
             verdict = subprocess.run(words("verify", self.directory), capture_output=True, text=True).stdout
-            found = re.search(r"whole: .* at zxid (\w+)", verdict)
+            found = re.search(r"intact: .* at zxid (\w+)", verdict)
             return found and int(found[1], 16) >= zxid
         until(f"the backup has zxid {zxid:#x}", has_it)
 
@@ -375,6 +375,6 @@ def test_following_mends_its_log_bounds_its_files_and_notices_other_data():
         with Following(directory, via=[spare]) as following:
             following.reach(last.mzxid)
         with Server() as empty, Following(directory, via=[with_identity_of(server, empty)]):
-            assert "whole: 5 znodes" in backup("verify", directory)
+            assert "intact: 5 znodes" in backup("verify", directory)
         backup("restore", directory, "--yes", via=[server], fails=["have lost data", "give --at 0x", "RK7018"])
         assert value_at(directory, hex(last.mzxid), server) == b"before the loss"
