@@ -186,7 +186,7 @@ const CANNOT_WRITE: &str = "this user cannot write to";
 
 pub fn without_admin_port(config: &Config) -> Option<String> {
     let cost = "`undo`, `history`, `backup` and the console cannot reach this server";
-    config.http.admin.is_none().then(|| format!("{cost}: {}", ringkeeper_tools::OPEN_ADMIN_PORT))
+    config.http.admin.is_none().then(|| format!("{cost}. {}", ringkeeper_tools::OPEN_ADMIN_PORT))
 }
 
 /// Checks this member's certificate against its own trust store. Only a warning: other members may have other stores.

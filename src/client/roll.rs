@@ -132,7 +132,8 @@ impl Roll {
         let absent = view.voters().filter(|id| !self.is_in_step(*id));
         let absent: String = absent.map(|id| format!("; server {id} {}", self.state(id))).collect();
         let (in_sync_count, voter_count) = (view.voters().filter(|id| counts(*id)).count(), view.voters().count());
-        Err(format!("only {in_sync_count} of {voter_count} voters would be in sync, which is not a quorum{absent}"))
+        let in_sync = if in_sync_count == 0 { "none".to_owned() } else { format!("only {in_sync_count}") };
+        Err(format!("{in_sync} of {voter_count} voters would be in sync, which is not a quorum{absent}"))
     }
 
     /// Checks that these members can be stopped safely. The error gives the reason if not.

@@ -66,7 +66,7 @@ def bad_days():
         expect([it["id"] for it in paused["members"] if it["may_stop"]] == [other.sid], paused)
         other.kill()
         dead_first = "--server", f"{other.where},{asked.where}", "--admin", other.admin
-        until("degraded", "leader follower silent", *dead_first, says=["nothing listens", "Do not stop server"])
+        until("degraded", "leader follower silent", *dead_first, says=["nothing listens", "Do not stop any of servers"])
 
         leader.kill()
         missing = " and ".join(str(sid) for sid in sorted([leader.sid, other.sid]))

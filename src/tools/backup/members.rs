@@ -174,9 +174,9 @@ impl MemberStates {
             None => format!("{member} is not in a quorum"),
         });
         let may_be_closed = self.members.is_empty() && self.errors.iter().any(|it| it.is_unreachable);
-        let advice = may_be_closed.then(|| crate::OPEN_ADMIN_PORT.to_owned());
-        let reasons: Vec<String> = states.chain(self.errors.iter().map(|it| it.why.clone())).chain(advice).collect();
-        format!("found no {wanted}: {} [RK7013]", reasons.join("; "))
+        let advice = if may_be_closed { format!(". {}", crate::OPEN_ADMIN_PORT) } else { String::new() };
+        let reasons: Vec<String> = states.chain(self.errors.iter().map(|it| it.why.clone())).collect();
+        format!("found no {wanted}: {}{advice} [RK7013]", reasons.join("; "))
     }
 }
 

@@ -175,7 +175,8 @@ fn check_ensemble(observed: &Observed, roll: &Roll, found: &mut Findings) -> Hea
         && !observed.servers.iter().any(|it| it.is_port_unknown)
     {
         let what = "one more failure can stop all writes";
-        found.add(Level::Warning, None, what, format!("Do not stop {}.", server_list(critical_voters)));
+        let any_of = if critical_voters.len() > 1 { "any of " } else { "" };
+        found.add(Level::Warning, None, what, format!("Do not stop {any_of}{}.", server_list(critical_voters)));
     }
     let releases = BTreeSet::from_iter(observed.servers.iter().filter_map(Server::version).map(release));
     if releases.len() > 1 {

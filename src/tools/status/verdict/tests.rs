@@ -42,8 +42,8 @@ fn each_state_has_its_condition_and_its_next_step() {
     use Condition::*;
     for (states, condition, words) in [
         ("leader follower follower observer", Good, "3 of 3 voters are in sync, and server 1 leads"),
-        ("leader follower", Good, "Do not stop servers 1 and 2."),
-        ("leader follower silent", Degraded, "Do not stop servers 1 and 2."),
+        ("leader follower", Good, "Do not stop any of servers 1 and 2."),
+        ("leader follower silent", Degraded, "Do not stop any of servers 1 and 2."),
         ("leader follower looking", Degraded, "server 3 is looking for a leader or catching up"),
         ("leader follower-7 follower-9", Degraded, "server 2 is 7 transactions behind"),
         ("leader follower follower!", Degraded, "server 3 is unhealthy: disk"),
@@ -69,7 +69,7 @@ fn an_address_that_tells_no_id_is_counted_and_no_id_is_guessed() {
         ("unknown unknown unknown", "silent looking looking", false, "server h1:2181 is unreachable"),
         ("looking unknown unknown", "silent looking", false, "addresses belong to servers 2 and 3"),
         ("looking silent unknown unknown", "silent looking", true, "NO QUORUM: 2 of 4 members answer"),
-        ("leader follower follower unknown unknown", "silent looking", false, "Do not stop servers 1, 2 and 3."),
+        ("leader follower follower unknown unknown", "silent looking", false, "Do not stop any of servers 1, 2 and 3."),
         ("leader unknown unknown", "silent looking", false, "NO QUORUM: 2 of 3 voters answer"),
     ] {
         let mut observed = ensemble(members);
