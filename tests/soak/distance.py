@@ -52,7 +52,8 @@ def main():
             cells = [name, f"{statistics.median(theirs):,.0f} /s"]
             for rates in ours:
                 low, median, high = sorted(one / other for one, other in zip(rates, theirs, strict=True))
-                cells += [f"{statistics.median(rates):,.0f} /s", f"{median:.2f} ({low:.2f} to {high:.2f})"]
+                undecided = ", undecided" if low <= 1 <= high else ""
+                cells += [f"{statistics.median(rates):,.0f} /s", f"{median:.2f} ({low:.2f} to {high:.2f}{undecided})"]
             print(f"| {' | '.join(cells)} |", flush=True)
 
 
