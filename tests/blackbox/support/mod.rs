@@ -14,7 +14,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use zookeeper_client as zk;
 
 pub static OPEN: &zk::CreateOptions<'static> = &zk::CreateMode::Persistent.with_acls(zk::Acls::anyone_all());
@@ -196,8 +196,15 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
+    /// Sends a signal. For SIGSTOP, also waits until every thread has stopped. On a busy machine, the threads can
+    /// otherwise still handle the test's next request.
     pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("the server is there");
+        let pid = Pid::from_child(&self.child);
+        kill_process(pid, signal).expect("the server is there");
+        if signal == Signal::STOP {
+            let options = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+            wait_for("the server stops", || waitid(WaitId::Pid(pid), options).expect("the server is a child"));
+        }
     }
 
     /// Asks a four-letter word, and does not read the answer.
