@@ -148,6 +148,7 @@ def ok_to_stop():
         ask, wait = ("ok-to-stop", "--server", cluster.hosts), ("--wait", "--timeout", LONG)
         expect("server 1: a quorum stays in sync (servers 2 and 3)" in command(*ask, *wait), "the first server is the one that is meant")
         command(*ask, 2, 4, *wait)
+        expect("ok to stop server 2:" in command(*ask, 2, 2, *wait), "a server that is named twice counts once")
         command(*ask, 2, 3, fails="not a quorum")
         command(*ask, 9, fails="not a member")
         command("ok-to-stop", "--server", cluster[2].where, fails="name it in --server")

@@ -6,6 +6,7 @@
 
 mod set;
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
@@ -224,8 +225,8 @@ fn warn_of_lagging_voters(roll: &Roll, new: &Member) {
     let out_of_sync: Vec<ServerId> = roll.view.voters().filter(|id| *id != new.id && !roll.is_in_step(*id)).collect();
     if !out_of_sync.is_empty() {
         errln!(
-            "{} may have missed this change. If such a server comes back and refuses server {} (RK3001), add the address of {} to its \
-             ringkeeper.peerAddresses",
+            "{} may have missed this change, and may therefore refuse connections from server {}. A server that refuses \
+             them logs RK3001. In that case, add the address of {} to ringkeeper.peerAddresses on that server",
             server_list(&out_of_sync),
             new.id,
             new.hosts().collect::<Vec<_>>().join(" and ")
@@ -361,8 +362,10 @@ fn wait_until_safe_to_stop(args: &OkToStopArgs) -> Result<[Vec<i64>; 2], String>
             Err(error) => transient_reason(&error, &ensemble)?,
             Ok(roll) => {
                 let named = args.ids.iter().copied().map(ServerId);
-                let ids: Vec<_> =
+                let mut ids: Vec<_> =
                     named.chain(ensemble.first_server_id(&roll.view).filter(|_| args.ids.is_empty())).collect();
+                let mut seen = BTreeSet::new();
+                ids.retain(|id| seen.insert(*id));
                 if let Some(id) = ids.iter().find(|id| !args.ids.is_empty() && !roll.view.members.contains_key(id)) {
                     let hint = format!("; --wait takes no value: to limit the wait, use --wait --timeout {id}s");
                     return Err(cannot_ask(format!(
