@@ -165,19 +165,14 @@ impl Diagnostics {
             }
             Role::Leading(leader) if !leader.is_synchronizing() => {
                 let at = join_addresses(&settings.own().quorum_addresses());
-                let others: Vec<String> =
-                    view.voters().filter(|id| *id != settings.me).map(|id| id.to_string()).collect();
+                let others = join_servers(view.voters().filter(|id| *id != settings.me));
                 Some(format!(
-                    "this server is elected, but none of the servers {} has connected to {at}{last_role_suffix}",
-                    others.join(", ")
+                    "this server is elected, but no other voter ({others}) has connected to {at}{last_role_suffix}"
                 ))
             }
             Role::Leading(leader) => {
-                let connected: Vec<String> = leader.learners().servers().map(|(_, id)| id.to_string()).collect();
-                Some(format!(
-                    "this server is elected, and waits for the servers {} to synchronize with it",
-                    connected.join(", ")
-                ))
+                let connected = join_servers(leader.learners().servers().map(|(_, id)| id));
+                Some(format!("this server is elected, and waits for {connected} to synchronize with it"))
             }
             _ => None,
         }
@@ -197,6 +192,10 @@ fn describe_voters(voting: &Voting, view: &View, now: Instant) -> String {
         }
     }
     format!("{answering_count} of {} voters answer{notes}", view.voters().count())
+}
+
+fn join_servers(ids: impl Iterator<Item = ServerId>) -> String {
+    ids.map(|id| format!("server {id}")).collect::<Vec<_>>().join(" and ")
 }
 
 fn join_addresses(addresses: &[PeerAddress]) -> String {
