@@ -45,7 +45,8 @@ struct Finish {
 /// The directories that disappear with Apache's package, its unpacked archive or its user.
 pub fn removed_with_apache(zoo_cfg: &Path, launch: Option<&Launch>) -> Vec<PathBuf> {
     let mut dirs = Vec::new();
-    if Path::new("/var/lib/dpkg/info/zookeeper.postrm").exists() {
+    // Debian's package has this script until it is purged, even after `apt remove`.
+    if output(Command::new("dpkg-query").args(["--control-show", "zookeeper", "postrm"])).is_ok() {
         dirs.extend(["/var/lib/zookeeper", "/var/log/zookeeper", "/etc/zookeeper"].map(PathBuf::from));
     }
     let is_archive =
