@@ -112,7 +112,7 @@ fn epoch_warnings(backup: Zxid, last_write: WallMs, now: WallMs) -> Vec<String> 
     if now.0.saturating_add(CLOCK_SKEW_MAX_MS) < last_write.0 {
         warnings.push(format!(
             "this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
-             clocks before you start them, because new zxids are derived from the clock. If the clock is wrong, the new \
+             clocks before you continue, because new zxids are derived from the clock. If the clock is wrong, the new \
              zxids may repeat those of an earlier restore. They are always higher than the backup's zxids.",
             utc(now),
             utc(last_write)

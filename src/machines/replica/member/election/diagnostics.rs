@@ -165,14 +165,14 @@ impl Diagnostics {
             }
             Role::Leading(leader) if !leader.is_synchronizing() => {
                 let at = join_addresses(&settings.own().quorum_addresses());
-                let others = join_servers(view.voters().filter(|id| *id != settings.me));
-                Some(format!(
-                    "this server is elected, but no other voter ({others}) has connected to {at}{last_role_suffix}"
-                ))
+                Some(format!("this server is elected, but no other voter has connected to {at}{last_role_suffix}"))
             }
             Role::Leading(leader) => {
-                let connected = join_servers(leader.learners().servers().map(|(_, id)| id));
-                Some(format!("this server is elected, and waits for {connected} to synchronize with it"))
+                let connected = Vec::from_iter(leader.learners().servers().map(|(_, id)| format!("server {id}")));
+                Some(format!(
+                    "this server is elected, and waits for these learners to synchronize: {}",
+                    connected.join(", ")
+                ))
             }
             _ => None,
         }
@@ -192,10 +192,6 @@ fn describe_voters(voting: &Voting, view: &View, now: Instant) -> String {
         }
     }
     format!("{answering_count} of {} voters answer{notes}", view.voters().count())
-}
-
-fn join_servers(ids: impl Iterator<Item = ServerId>) -> String {
-    ids.map(|id| format!("server {id}")).collect::<Vec<_>>().join(" and ")
 }
 
 fn join_addresses(addresses: &[PeerAddress]) -> String {
