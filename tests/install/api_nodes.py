@@ -3,9 +3,10 @@
 import json
 import ssl
 import threading
+import time
 import urllib.error
 import urllib.request
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 
 HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
@@ -13,6 +14,7 @@ PODS = "namespaces/default/pods"
 # The chart values that put a release on these nodes.
 POOL = {"nodeSelector": {"pool": "api"}, "tolerations": [{"key": "pool", "operator": "Exists"}]}
 READY = [{"type": "Ready", "status": "True"}]
+HEARTBEAT_SECONDS = 3
 
 
 def call(method, path, body=None):
@@ -38,8 +40,19 @@ def advance(pod):
         call("PATCH", f"{path}/status", {"metadata": identity, "status": status})
 
 
+def send_heartbeat(name):
+    """Without heartbeats, the node controller marks the node and its pods as not ready, and later evicts the pods."""
+    now = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    call("PATCH", f"nodes/{name}/status", {"status": {"conditions": [READY[0] | {"lastHeartbeatTime": now}]}})
+
+
 def act_as_kubelets(names, stopped):
+    next_heartbeat = 0
     while not stopped.wait(0.3):
+        if time.monotonic() >= next_heartbeat:
+            next_heartbeat = time.monotonic() + HEARTBEAT_SECONDS
+            for name in names:
+                send_heartbeat(name)
         for pod in call("GET", PODS)["items"]:
             try:
                 if pod["spec"].get("nodeName") in names:
@@ -64,6 +77,7 @@ def three_nodes():
             yield
         finally:
             stopped.set()
+            wait([kubelets])  # A heartbeat for a deleted node would fail.
             for name in names:
                 call("DELETE", f"nodes/{name}")
             kubelets.result()
