@@ -147,7 +147,8 @@ STEPS += [
             on_lto=True),
     replace(suite("hostile-long", NIGHTLY, "python3 tests/hostile/run.py --attacks further", "system debian"),
             on_lto=True, runs_alone=True),
-    Step("first-command", [NIGHTLY], [["python3", "tests/install/first_command.py"]]),
+    # It builds its own server, but the helpers in tests/install/common.py cannot be imported without a binary.
+    suite("first-command", NIGHTLY, "python3 tests/install/first_command.py", "tools"),
     *(Step(f"{name}-long", [NIGHTLY],
            [cargo.command("test", "--test", "simulated", f"{test}::no_seed_breaks_a_promise", "--", "--nocapture")],
            environment={"RINGKEEPER_SEEDS": os.environ.get("RINGKEEPER_SEEDS", "3000"), "RINGKEEPER_FIRST": NEW_SEED})
