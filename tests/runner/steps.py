@@ -59,6 +59,7 @@ STEPS = [
     ensemble("faults", SYSTEM, f"faults --seconds {os.environ.get('RINGKEEPER_FAULT_SECONDS', '100')}", "system"),
     ensemble("ensemble", SYSTEM, "basics", "system kerberos"),
     suite("install", SYSTEM, "python3 tests/install/run.py", "system debian jars39 sasl installing"),
+    pytest("servers", DEFAULT, "tests/servers -m 'not system' --ignore-glob '*/test_watch_*.py'", "debian jars39"),
     suite("hostile", SYSTEM, "python3 tests/hostile/run.py", "system debian"),
     suite("operate", SYSTEM, "python3 tests/operate/run.py", "system debian jars39 kazoo cclient monitoring"),
     suite("console", SYSTEM, "python3 tests/console/run.py", "system debian jars39 sasl browser"),
@@ -94,7 +95,6 @@ STEPS = [
     Step("linters-work", [SYSTEM], [["python3", "tests/runner/lint.py", "javascript"], [*PYTEST, f"{RUNNER_TESTS}::Linters"]],
          needs=["lint_python", "lint_shell", "lint_javascript"], wants=["lint_workflows"]),
 
-    pytest("servers", DEFAULT, "tests/servers -m 'not system' --ignore-glob '*/test_watch_*.py'", "debian jars39"),
     pytest("watch-order", DEFAULT, "tests/servers/test_watch_checker.py tests/servers/test_watch_order.py", ""),
     # Fixed seeds, so that a red run means a change; `nightly` draws new ones.
     suite("parity", DEFAULT, "python3 tests/parity/run.py --strict --seed 156201766", "debian jars39"),
