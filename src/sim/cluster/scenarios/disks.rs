@@ -23,6 +23,7 @@ use ringkeeper_wire::base::{Epoch, Zxid};
 use super::script::{CLIENT, set};
 use super::*;
 use crate::cluster::file_faults::Target;
+use crate::disk::BitFlip;
 use crate::failure::violation;
 use crate::protocol::Op;
 
@@ -223,6 +224,34 @@ fn a_session_expires_while_the_disk_of_a_standalone_server_is_full() {
         let has_ended = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_none();
         s.within_ms_or_violate(1_000, 19, |s| s.until("the session ends", has_ended))
     });
+}
+
+/// Shows the limit of the reserve, which covers only one snapshot (see invariant 19). A standalone server has used its
+/// last inodes for a snapshot. If that snapshot is intact, the server deletes the older files and continues by itself.
+/// If it is damaged, the older files must stay. Writes then wait until the operator frees inodes, and none may be lost.
+#[test]
+fn the_snapshot_that_used_the_reserve_of_a_standalone_server_is_damaged() {
+    let plan = Plan { votes: vec![true], ..few_files() };
+    for is_damaged in [false, true] {
+        let scripted_steps = |s: &mut Script| {
+            s.connect_to(0)?;
+            (0..3).try_for_each(|_| s.write(FILLS_A_SEGMENT))?;
+            let newest = s.snapshot(0)?;
+            s.stop(0);
+            if is_damaged {
+                s.members[0].disk.toggle_bit(BitFlip::Snapshot { zxid: newest.0, offset: 100, mask: 1 });
+            }
+            s.set_free_inodes(0, 0);
+            s.boot(0)?;
+            s.connect_to(0)?;
+            (0..3).for_each(|_| s.send_request(set(FILLS_A_SEGMENT)));
+            s.wait_ms(10_000)?;
+            assert_eq!(!s.clients[CLIENT].pending.is_empty(), is_damaged, "writes wait only after the damage");
+            s.plan.disk_files = s.plan.disk_files.map(|files| files + 10);
+            s.within_ms_or_violate(5_000, 39, |s| s.write(b"answered after the waiting writes"))
+        };
+        SEEDS.for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+    }
 }
 
 /// A follower has one free inode when it gets a snapshot, and none for the journal after it. It must free old files and
