@@ -15,6 +15,7 @@ use ringkeeper_machines::replica::{
 use ringkeeper_machines::shard;
 use ringkeeper_state::prep::Rules;
 use ringkeeper_wire::base::{HashSecret, ServerId, ShardId};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{ElectionSettings, Member, MemberAddress, View};
 
 use super::peers::{ELECTION_PORT, OBSERVERS_PORT, QUORUM_PORT, host};
@@ -179,6 +180,9 @@ const SLICES: [usize; 3] = [1, 5, 4096];
 
 /// A number of znodes that hardly any run exceeds.
 const ZNODES: u64 = 300;
+
+/// This is 100 expiries a second. The simulated clients can abandon about 40 sessions a second while a disk stalls.
+const EXPIRIES_PER_TICK_MIN: usize = 5;
 
 /// The number of groups of voters, in the runs that have groups.
 const GROUPS: usize = 3;
@@ -388,11 +392,16 @@ impl Plan {
         SLICES[(self.first_slice + number) % SLICES.len()]
     }
 
-    /// The minimum number of znodes per step of a snapshot. Each step waits for the disk, and a learner can never
-    /// synchronize if its snapshot takes longer than initLimit.
+    /// The smallest step of background work with which a server can still keep its promises. A real server always has
+    /// steps of 4,096 znodes.
     fn znodes_at_once_min(&self) -> usize {
+        if self.is_standalone() {
+            // The step also limits the expiries per tick, and the lateness of each expiry is checked.
+            return if mark("expiry keeps up with the clients") { EXPIRIES_PER_TICK_MIN } else { 1 };
+        }
+        // Each step of a snapshot waits for the disk, and a learner must get the whole snapshot within initLimit.
         let init_us = u64::from(self.init_limit) * self.tick_ms as u64 * 1000;
-        if self.is_standalone() { 1 } else { (ZNODES * self.disk_delay_us).div_ceil(init_us) as usize }
+        (ZNODES * self.disk_delay_us).div_ceil(init_us) as usize
     }
 
     fn voters(&self) -> impl Iterator<Item = usize> {

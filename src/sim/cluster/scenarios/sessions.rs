@@ -432,3 +432,23 @@ fn one_read_brings_a_request_and_a_packet_that_ends_the_link() {
         });
     }
 }
+
+/// Tests the simulator's settings. A client opens 100 sessions and abandons them, so they all expire together. The
+/// simulator shrinks the server's steps of work, but a server that ends only one session per tick would need 5 s.
+/// Without the marked branch, invariant 19 fails (sessions expire neither early nor late).
+#[test]
+fn many_sessions_of_a_standalone_server_expire_together() {
+    let plan = Plan { votes: vec![true], tick_ms: 100, ..fault_free_plan() };
+    scenario(&plan, "expiry keeps up with the clients", Invariant(19), |s| {
+        for _ in 0..100 {
+            s.connect_with_timeout(0, 700)?;
+            s.disconnect_client(CLIENT);
+            s.clients[CLIENT].forget_session();
+        }
+        let live_count = |s: &Script| s.ground_truth.commits.model.sessions_at(i64::MAX).count();
+        assert_eq!(live_count(s), 100);
+        s.wait_ms(6_000)?;
+        assert_eq!(live_count(s), 0);
+        Ok(())
+    });
+}
