@@ -23,8 +23,11 @@
 //! - `must_rejoin(member, is_away_now, write_interval_us)` requires the member to rejoin under load.
 //! - `impersonate(leader, member, accepted_epoch)` connects a silent hostile peer with the member's id.
 
-use super::script::{FOREVER_MS, set};
+use ringkeeper_wire::base::{Epoch, Zxid};
+
+use super::script::{CLIENT, FOREVER_MS, set};
 use super::*;
+use crate::client::ClientState;
 use crate::cluster::lasting_faults::LastingFault;
 use crate::cluster::member::Stop;
 use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
@@ -444,4 +447,34 @@ fn a_new_leader_stops_after_sending_a_snapshot() {
         s.isolate(successor); // NEWLEADER never arrives.
         s.must_survive(successor, LastingFault::ReplicaStops)
     });
+}
+
+/// Shows a limit of invariant 57. A distant observer has logged a transaction of the new epoch, but has not yet written
+/// currentEpoch, when it loses the new leader too. It reloads its data to discard that transaction, and so disconnects
+/// its client. The client must keep its session.
+#[test]
+fn an_observer_loses_the_new_leader_during_its_synchronization() {
+    let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
+    let scripted_steps = |s: &mut Script| {
+        let [old_leader, _, _, observer] = s.roles();
+        s.set_link_speed(observer, 160, None);
+        s.connect_to(observer)?;
+        s.write(b"before the first election")?;
+        let (session, old_epoch) = (s.clients[CLIENT].session, s.epoch());
+        s.stop(old_leader);
+        s.until("a new leader serves", |s| s.epoch() > old_epoch && s.serves(s.roles::<1>()[0]))?;
+        let [leader] = s.roles();
+        // The session of another client is the first transaction of the epoch.
+        s.send_handshake(0, leader, 40_000)?;
+        s.until("the observer logs it", |s| Epoch::of(Zxid(s.members[observer].logged_zxid)) > old_epoch)?;
+        assert_eq!(s.clients[CLIENT].state, ClientState::Up);
+        s.reset_link(observer, leader)?;
+        s.wait_ms(3_000)?;
+        assert_ne!(s.clients[CLIENT].state, ClientState::Up, "the limit no longer holds: remove it from faults.md");
+        s.await_all_serving()?;
+        s.connect_to(observer)?;
+        assert_eq!(s.clients[CLIENT].session, session);
+        s.write(b"after the reconnection")
+    };
+    SEEDS.for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
 }
