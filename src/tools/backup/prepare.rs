@@ -112,8 +112,8 @@ fn epoch_warnings(backup: Zxid, last_write: WallMs, now: WallMs) -> Vec<String> 
     if now.0.saturating_add(CLOCK_SKEW_MAX_MS) < last_write.0 {
         warnings.push(format!(
             "this host's clock says {}, which is earlier than the backup's last write at {}. Check the members' \
-             clocks before you continue, because new zxids are derived from the clock. If the clock is wrong, the new \
-             zxids may repeat those of an earlier restore. They are always higher than the backup's zxids.",
+             clocks, because new zxids are derived from the clock. The new zxids are always higher than the backup's. \
+             But if the clock is wrong, they may repeat the zxids of an earlier restore.",
             utc(now),
             utc(last_write)
         ));

@@ -225,8 +225,8 @@ fn warn_of_lagging_voters(roll: &Roll, new: &Member) {
     let out_of_sync: Vec<ServerId> = roll.view.voters().filter(|id| *id != new.id && !roll.is_in_step(*id)).collect();
     if !out_of_sync.is_empty() {
         errln!(
-            "{} may have missed this change, and may therefore refuse connections from server {id}. If a server logs \
-             RK3001, add the IP address of server {id} ({hosts}) to its ringkeeper.peerAddresses",
+            "{} may have missed this change, and may therefore refuse connections from server {id}. If a member logs \
+             RK3001 for server {id}, add the IP address of {hosts} to ringkeeper.peerAddresses on that member",
             server_list(&out_of_sync),
             id = new.id,
             hosts = new.hosts().collect::<Vec<_>>().join(" and ")

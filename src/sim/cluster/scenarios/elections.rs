@@ -450,31 +450,37 @@ fn a_new_leader_stops_after_sending_a_snapshot() {
 }
 
 /// Shows a limit of invariant 57. A distant observer has logged a transaction of the new epoch, but has not yet written
-/// currentEpoch, when it loses the new leader too. It reloads its data to discard that transaction, and so disconnects
-/// its client. The client must keep its session.
+/// currentEpoch, when its connection to the new leader breaks. It reloads its data to discard that transaction, and so
+/// disconnects its client. The client must keep its session. If the connection breaks after the synchronization, the
+/// client must stay connected.
 #[test]
 fn an_observer_loses_the_new_leader_during_its_synchronization() {
     let plan = Plan { votes: vec![true, true, true, false], ..fault_free_plan() };
-    let scripted_steps = |s: &mut Script| {
-        let [old_leader, _, _, observer] = s.roles();
-        s.set_link_speed(observer, 160, None);
-        s.connect_to(observer)?;
-        s.write(b"before the first election")?;
-        let (session, old_epoch) = (s.clients[CLIENT].session, s.epoch());
-        s.stop(old_leader);
-        s.until("a new leader serves", |s| s.epoch() > old_epoch && s.serves(s.roles::<1>()[0]))?;
-        let [leader] = s.roles();
-        // The session of another client is the first transaction of the epoch.
-        s.send_handshake(0, leader, 40_000)?;
-        s.until("the observer logs it", |s| Epoch::of(Zxid(s.members[observer].logged_zxid)) > old_epoch)?;
-        assert_eq!(s.clients[CLIENT].state, ClientState::Up);
-        s.reset_link(observer, leader)?;
-        s.wait_ms(3_000)?;
-        assert_ne!(s.clients[CLIENT].state, ClientState::Up, "the limit no longer holds: remove it from faults.md");
-        s.await_all_serving()?;
-        s.connect_to(observer)?;
-        assert_eq!(s.clients[CLIENT].session, session);
-        s.write(b"after the reconnection")
-    };
-    SEEDS.for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+    for is_synchronized in [false, true] {
+        let scripted_steps = |s: &mut Script| {
+            let [old_leader, _, _, observer] = s.roles();
+            s.set_link_speed(observer, 160, None);
+            s.connect_to(observer)?;
+            s.write(b"before the first election")?;
+            let (session, old_epoch) = (s.clients[CLIENT].session, s.epoch());
+            s.stop(old_leader);
+            s.until("a new leader serves", |s| s.epoch() > old_epoch && s.serves(s.roles::<1>()[0]))?;
+            let [leader] = s.roles();
+            // The session of another client is the first transaction of the epoch.
+            s.send_handshake(0, leader, 40_000)?;
+            s.until("the observer logs it", |s| Epoch::of(Zxid(s.members[observer].logged_zxid)) > old_epoch)?;
+            if is_synchronized {
+                s.await_all_serving()?;
+            }
+            assert_eq!(s.clients[CLIENT].state, ClientState::Up);
+            s.reset_link(observer, leader)?;
+            s.wait_ms(3_000)?;
+            assert_eq!(s.clients[CLIENT].state == ClientState::Up, is_synchronized, "faults.md states this limit");
+            s.await_all_serving()?;
+            s.connect_to(observer)?;
+            assert_eq!(s.clients[CLIENT].session, session);
+            s.write(b"after the reconnection")
+        };
+        SEEDS.for_each(|seed| assert_no_violation(run_script(seed, &plan, &scripted_steps)));
+    }
 }

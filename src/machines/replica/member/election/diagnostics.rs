@@ -170,7 +170,7 @@ impl Diagnostics {
             Role::Leading(leader) => {
                 let connected = Vec::from_iter(leader.learners().servers().map(|(_, id)| format!("server {id}")));
                 Some(format!(
-                    "this server is elected, and waits for these learners to synchronize: {}",
+                    "this server is elected, but a quorum has not synchronized with it yet; connected so far: {}",
                     connected.join(", ")
                 ))
             }
