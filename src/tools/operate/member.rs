@@ -225,8 +225,9 @@ fn warn_of_lagging_voters(roll: &Roll, new: &Member) {
     let out_of_sync: Vec<ServerId> = roll.view.voters().filter(|id| *id != new.id && !roll.is_in_step(*id)).collect();
     if !out_of_sync.is_empty() {
         errln!(
-            "{} may have missed this change, and may therefore refuse connections from server {id}. If a member logs \
-             RK3001 for server {id}, add the IP address of {hosts} to ringkeeper.peerAddresses on that member",
+            "{} may have missed this change, and may therefore refuse connections from server {id}. A member logs \
+             each refused address as RK3001. If that address belongs to server {id} ({hosts}), add it to \
+             ringkeeper.peerAddresses on that member",
             server_list(&out_of_sync),
             id = new.id,
             hosts = new.hosts().collect::<Vec<_>>().join(" and ")
