@@ -59,6 +59,13 @@ class Disks:
         self.limited[sid] = device_of(data)
         self._limit(sid, self.limited[sid], writes_per_second)
 
+    def limit_reads(self, sid, data, bytes_per_second):
+        """Limits this member's reads from the device below `data`. The limit ends with the control group."""
+        if self.version == 1:
+            (self._group(sid) / "blkio.throttle.read_bps_device").write_text(f"{device_of(data)} {bytes_per_second}")
+        else:
+            (self._group(sid) / "io.max").write_text(f"{device_of(data)} rbps={bytes_per_second}")
+
     def can_slow_down(self, sid, data):
         """Whether a limit on the device below `data` is felt: tried out once for each device."""
         device = device_of(data)

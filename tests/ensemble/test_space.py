@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cluster import Cluster
 from desk import http
-from disk import mount_small
+from disk import Disks, mount_small
 from member import Failed, Member, expect, wait_for
 
 import servers  # isort: skip
@@ -30,9 +30,14 @@ def mount(folder: Path, options: str, failure: type[Exception] = Skipped) -> Non
 
 
 @contextlib.contextmanager
-def small(count: int, options: str = "size=16m", settings: str = "", apart: bool = False) -> Iterator[Cluster]:
-    """Servers with segments of the default size, on a tmpfs each; on ext4 without options. `apart`: the journal has another."""
-    cluster = Cluster(["ringkeeper"] * count, prealloc=65536, calm=True, settings="ringkeeper.shards=1\nringkeeper.pin=false\n")
+def small(count: int, options: str = "size=16m", settings: str = "", apart: bool = False, *,
+          ext4_mb: int = 16, segment_mb: int = 64, limited: bool = False) -> Iterator[Cluster]:
+    """Servers on a tmpfs each, or on ext4 if there are no options.
+
+    `apart`: the journal has a tmpfs of its own. `limited`: each server runs in a control group that can slow its disk.
+    """
+    cluster = Cluster(["ringkeeper"] * count, prealloc=segment_mb << 10, calm=True, settings="ringkeeper.shards=1\nringkeeper.pin=false\n")
+    cluster.disks = Disks(count) if limited else None
     with contextlib.ExitStack() as stack:
         stack.callback(cluster.close)
         for member in cluster.members:
@@ -42,7 +47,7 @@ def small(count: int, options: str = "size=16m", settings: str = "", apart: bool
             member.data.mkdir()
             if options:
                 mount(member.data, options)
-            elif not mount_small(member.data, 16 << 20):
+            elif not mount_small(member.data, ext4_mb << 20):
                 raise Skipped("no ext4 can be mounted here")
             if apart:
                 mount(log := Path(stack.enter_context(tempfile.TemporaryDirectory())), options)
@@ -200,6 +205,63 @@ def test_bursts_that_are_larger_than_the_disk():
             cluster.wait_serving()
             for member in cluster.members:
                 writer.check(member)
+
+
+def make_space_low(member: Member) -> None:
+    """Leaves a fifth of the usable space free. That is between the warning threshold and the purge threshold."""
+    own_bytes = sum(it.stat().st_size for it in files(member, "journal.*") + files(member, "snapshot.*"))
+    with open(member.data / "filler", "wb") as filler:
+        os.posix_fallocate(filler.fileno(), 0, shutil.disk_usage(member.data).free - own_bytes // 4)
+    says(member, "RK2110")
+
+
+def indexes(member: Member) -> set[Path]:
+    return set(files(member, "history/index.*"))
+
+
+def test_the_history_waits_while_a_purge_needs_a_slow_disk():
+    """The purge waits for the check of a snapshot that is as large as five segments. Many segments have no index yet."""
+    with small(1, "", "snapCount=60\n", ext4_mb=1024, segment_mb=5, limited=True) as cluster, ThreadPoolExecutor(1) as pool:
+        server, value = cluster[1], bytes(500_000)
+        if not cluster.disks.slow:
+            raise Skipped("it needs a control group that limits reads from this disk (root)")
+        # Almost no segment can be indexed while the test writes.
+        cluster.disks.limit_reads(1, server.data, 200_000)
+        with server.connect() as client:
+            for number in range(52):
+                client.create(f"/n{number}", value)
+            while len(files(server, "snapshot.*")) < 6:
+                client.set("/n0", value)
+                time.sleep(0.02)
+        cluster.disks.limit_reads(1, server.data, 6 << 20)
+        wait_for("the first index", lambda: indexes(server), 60)
+
+        make_space_low(server)
+        before = seen = indexes(server)
+        expect(len(files(server, "journal.*")) > len(before) + 10 and "RK2111" not in server.words, "the purge has competition")
+        query, deadline = pool.submit(http, server, "/api/history?path=/n1"), time.monotonic() + 120
+        while "RK2111" not in server.words:
+            expect(time.monotonic() < deadline, "the purge ends")
+            seen = seen | indexes(server)
+            time.sleep(0.05)
+        # One segment may have been in progress, and the next may begin between the warning and the check.
+        expect(len(seen - before) <= 2, f"{len(seen - before)} segments were indexed during the check")
+        cluster.disks.limit_reads(1, server.data, 1 << 30)
+        # On a busy machine, the pause can use up the time limit of the first query.
+        wait_for("a query is answered", lambda: query.result()[0] == 200 or http(server, "/api/history?path=/n1")[0] == 200, 60)
+
+
+def test_the_history_works_on_a_disk_that_stays_low():
+    """No snapshot can be deleted, so there is no purge to wait for."""
+    with small(1, "size=256m", segment_mb=5) as cluster, cluster[1].connect() as client:
+        server, writes = cluster[1], [("set", "/", bytes(500_000))] * 11
+        for _ in range(30):
+            client.pipeline(writes)
+        make_space_low(server)
+        newest_closed = files(server, "journal.*")[-3].suffix
+        client.pipeline(writes)
+        wait_for("a new index", lambda: any(it.suffix > newest_closed for it in indexes(server)), 60)
+        expect(http(server, "/api/history?path=/&limit=1")[0] == 200 and gauge(server, "low") == 1, "a query is answered")
 
 
 def test_a_limit_that_the_file_system_does_not_tell():

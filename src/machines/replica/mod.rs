@@ -187,6 +187,13 @@ impl Replica {
         !self.core.storage.snapshots.space.is_ample()
     }
 
+    /// Whether disk space is low, and the server is verifying a snapshot or deleting files. The journal may run out of
+    /// space if that takes long, so indexing and history queries must leave the disk alone meanwhile.
+    #[doc(hidden)]
+    pub fn is_purge_urgent(&self) -> bool {
+        self.is_low_on_space() && self.core.storage.snapshots.is_freeing_space()
+    }
+
     /// Handles a measurement of the free disk space, or a write that failed for lack of space.
     pub fn on_room(&mut self, news: RoomNews, now: Now, out: &mut Effects) {
         match &mut self.member {

@@ -2,9 +2,9 @@
 //!
 //! - tells the purge which old snapshots and segments the history still needs;
 //! - records on disk how far the journal is committed;
-//! - indexes closed segments while the server has few writes.
+//! - indexes closed segments while the server has few writes, and no low-space purge needs the disk.
 //!
-//! If the thread hangs, the purge continues without it, and nothing else is delayed.
+//! If the thread hangs, the periodic purge continues without its answer after a timeout. Nothing else waits for it.
 //!
 //! The znode history is past states and changes, read from old snapshots and journal segments. Each tick fetches the
 //! replica's `Standing`: the journal's durable range (from the segment `floor` to the zxid `through`), the open
@@ -123,9 +123,9 @@ impl HistoryThread {
         let asked = self.machines.replica(move |replica, _, _| {
             let points = replica.recovery_points();
             (points.saved, points.followed) = (points.saved.or(saved), points.followed.or(followed));
-            ([points.saved, points.followed], replica.standing())
+            ([points.saved, points.followed], replica.standing(), replica.is_purge_urgent())
         });
-        let Ok((backup_times, Some(standing))) = asked.await else { return };
+        let Ok((backup_times, Some(standing), is_purge_urgent)) = asked.await else { return };
         let bounds = self.bounds.lock().expect("no holder panics").clone();
         let last_standing = self.last_standing.replace(standing);
         // A purge is waiting. Reply with the snapshots to keep, besides the newest `retain_count`.
@@ -155,7 +155,10 @@ impl HistoryThread {
                 .map_or(0, |last_standing| standing.durable.through.0.abs_diff(last_standing.durable.through.0));
             self.low_write_ticks =
                 if written_txns < LOW_WRITE_TXNS_PER_TICK { self.low_write_ticks.saturating_add(1) } else { 0 };
-            self.index_next_segment(standing, &bounds);
+            // A segment that has been started is finished, so a purge competes with at most one segment.
+            if !is_purge_urgent {
+                self.index_next_segment(standing, &bounds);
+            }
         }
         let floor = standing.durable.floor;
         // Clean up periodically, and at once if the journal's first segment or the history's limits have changed.

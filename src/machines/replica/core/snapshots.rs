@@ -257,6 +257,11 @@ impl Snapshots {
         self.verifying.is_some()
     }
 
+    /// Whether a snapshot is being verified for a purge, or a low-space purge has just deleted files.
+    pub fn is_freeing_space(&self) -> bool {
+        self.is_verifying() || self.space.is_purging
+    }
+
     pub fn is_renaming(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.is_renaming)
     }

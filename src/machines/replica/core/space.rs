@@ -97,7 +97,7 @@ pub struct Space {
     is_purging_early: bool,
     /// A purge is making progress: its last step deleted files, or waits for the verification of a snapshot. The disk
     /// is not reported as full meanwhile. This cannot last forever, because each step deletes or verifies a file.
-    is_purging: bool,
+    pub(super) is_purging: bool,
     /// The disk may still have files that the leader's snapshot replaced, and that were kept for `ringkeeper history`.
     pub(super) may_have_pre_sync_files: bool,
     /// When a restore asked for space, and for how many bytes.
