@@ -30,7 +30,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use super::forbidden;
-use super::purge_waiter::PurgeWaiter;
+use super::purge_throttle::PurgeThrottle;
 use super::user::User;
 use crate::control::{CodedFailure, Failure};
 
@@ -100,17 +100,17 @@ impl QuerySlot {
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, CodedFailure> {
         let ((answer, answered), deadline) = (oneshot::channel(), self.deadline);
-        let purge = PurgeWaiter::new(&self.user.console.control.machines);
+        let throttle = PurgeThrottle::new(&self.user.console.control.machines);
         let work =
             move |source: Result<Source<'_>, Error>, permissions: Option<&dyn Asker>, staleness: Option<Caveat>| {
-                let is_over = purge.pausing(|| answer.is_closed() || Instant::now() > deadline);
+                let is_over = throttle.wrap(|| answer.is_closed() || Instant::now() > deadline);
                 let found = source.and_then(|source| {
                     let mut source = source;
                     (source.is_over, source.answer_bytes_max) = (&is_over, source.answer_bytes_max.min(JSON_BYTES_MAX));
                     query(&source, permissions)
                 });
                 drop(is_over);
-                let _ = answer.send(purge.explain(with_staleness(found, staleness)));
+                let _ = answer.send(throttle.finish(with_staleness(found, staleness)));
             };
         self.open(work).await?;
         answered.await.map_err(unavailable)?
@@ -123,17 +123,17 @@ impl QuerySlot {
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>, &mut Sender) -> Result<T, Error> + Send + 'static,
     ) -> Result<Response, Failure> {
         let (mut sender, response) = self.sender(records::CONTENT_TYPE);
-        let purge = PurgeWaiter::new(&self.user.console.control.machines);
+        let throttle = PurgeThrottle::new(&self.user.console.control.machines);
         let work =
             move |source: Result<Source<'_>, Error>, permissions: Option<&dyn Asker>, staleness: Option<Caveat>| {
                 let chunks = sender.chunks.clone();
-                let is_over = purge.pausing(|| chunks.is_closed());
+                let is_over = throttle.wrap(|| chunks.is_closed());
                 let found = source.and_then(|source| {
                     let mut source = source;
                     source.is_over = &is_over;
                     query(&source, permissions, &mut sender)
                 });
-                sender.put(&match purge.explain(with_staleness(found, staleness)) {
+                sender.put(&match throttle.finish(with_staleness(found, staleness)) {
                     Ok(rest) => Record::End(200, serde_json::to_string(&rest).expect("its keys are strings"), None),
                     Err(CodedFailure { failure, code }) => {
                         Record::End(failure.status.as_u16(), failure.error, Some(code.name().to_owned()))

@@ -219,9 +219,9 @@ def indexes(member: Member) -> set[Path]:
     return set(files(member, "history/index.*"))
 
 
-def test_the_history_waits_while_a_purge_needs_a_slow_disk():
+def test_indexing_waits_while_a_purge_needs_a_slow_disk():
     """The purge waits for the check of a snapshot that is as large as five segments. Many segments have no index yet."""
-    with small(1, "", "snapCount=60\n", ext4_mb=1024, segment_mb=5, limited=True) as cluster, ThreadPoolExecutor(1) as pool:
+    with small(1, "", "snapCount=60\n", ext4_mb=1024, segment_mb=5, limited=True) as cluster:
         server, value = cluster[1], bytes(500_000)
         if not cluster.disks.slow:
             raise Skipped("it needs a control group that limits reads from this disk (root)")
@@ -239,7 +239,7 @@ def test_the_history_waits_while_a_purge_needs_a_slow_disk():
         make_space_low(server)
         before = seen = indexes(server)
         expect(len(files(server, "journal.*")) > len(before) + 10 and "RK2111" not in server.words, "the purge has competition")
-        query, deadline = pool.submit(http, server, "/api/history?path=/n1"), time.monotonic() + 120
+        deadline = time.monotonic() + 120
         while "RK2111" not in server.words:
             expect(time.monotonic() < deadline, "the purge ends")
             seen = seen | indexes(server)
@@ -247,8 +247,49 @@ def test_the_history_waits_while_a_purge_needs_a_slow_disk():
         # One segment may have been in progress, and the next may begin between the warning and the check.
         expect(len(seen - before) <= 2, f"{len(seen - before)} segments were indexed during the check")
         cluster.disks.limit_reads(1, server.data, 1 << 30)
-        # On a busy machine, the pause can use up the time limit of the first query.
-        wait_for("a query is answered", lambda: query.result()[0] == 200 or http(server, "/api/history?path=/n1")[0] == 200, 60)
+        wait_for("indexing continues", lambda: indexes(server) - seen, 60)
+
+
+def is_query_asleep(member: Member) -> bool:
+    """A thread that waits for the disk has the state D, and one that waits for the CPU has R."""
+    for stat in Path(f"/proc/{member.process.pid}/task").glob("*/stat"):
+        with contextlib.suppress(OSError):
+            if "(history-query) S" in stat.read_text():
+                return True
+    return False
+
+
+def test_a_purge_slows_long_queries_but_lets_short_ones_finish():
+    """At this disk's speed, the check of the snapshot takes much longer than a query may."""
+    with small(1, "", "snapCount=60\n", ext4_mb=1024, segment_mb=16, limited=True) as cluster, ThreadPoolExecutor(1) as pool:
+        server = cluster[1]
+        if not cluster.disks.slow:
+            raise Skipped("it needs a control group that limits reads from this disk (root)")
+        # Almost no segment can be indexed, so the long query has much to read.
+        cluster.disks.limit_reads(1, server.data, 200_000)
+        with server.connect() as client:
+            for number in range(100):
+                client.create(f"/n{number}", bytes(500_000))
+            # The newest writes are small, so the short query has little to read.
+            while len(files(server, "snapshot.*")) < 8:
+                client.set("/", b"")
+                time.sleep(0.02)
+        cluster.disks.limit_reads(1, server.data, 1 << 20)
+        short = "/api/history?path=/&limit=1"
+        wait_for("the short query's files are in the page cache", lambda: http(server, short)[0] == 200, 60)
+        make_space_low(server)
+        time.sleep(2)
+        status = http(server, short)[0]
+        expect(status == 200 and "RK2111" not in server.words, f"the query is answered during the check: {status}")
+
+        query, sleeps = pool.submit(http, server, "/api/history?path=/n1"), 0
+        while sleeps < 20:
+            expect(not query.done(), f"the long query yields the disk: it was seen asleep {sleeps} times")
+            sleeps += is_query_asleep(server)
+            time.sleep(0.05)
+        cluster.disks.limit_reads(1, server.data, 1 << 30)
+        says(server, "RK2111")
+        wait_for("a long query is answered", lambda: http(server, "/api/history?path=/n1")[0] == 200, 60)
 
 
 def test_the_history_works_on_a_disk_that_stays_low():
