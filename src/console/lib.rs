@@ -15,7 +15,7 @@
 //!   user.rs      logins and ACL checks          slices.rs   long scans in short calls into a shard
 //!   assets.rs    the static files               members.rs  requests to the other members
 //!   changes.rs   writes                         session.rs  the temporary session of a write
-//!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows them for a purge
+//!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows listings for a purge
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
 //!   charts, past (the history of the znodes), health, refusals, manual

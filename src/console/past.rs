@@ -113,7 +113,7 @@ async fn show_changes(user: User, Query(params): Query<HistoryParams>) -> Result
     // For a subtree, do not require read permission on its root. A user may ask for `/`, and gets only the changes that
     // this user may read, because the query checks each change.
     let action = if query.is_subtree { Action::Exists } else { Action::Read };
-    let slot = QuerySlot::take(&user, action, &query.path).await?;
+    let slot = QuerySlot::take(&user, action, &query.path).await?.for_listing();
     let changes = slot.ask(move |source, permissions| list(source, &query, permissions)).await?;
     Ok(slot.json(changes)?)
 }

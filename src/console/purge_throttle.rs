@@ -1,7 +1,7 @@
-//! Slows history queries while a purge on a nearly full disk needs that disk.
+//! Slows listings of the history while a purge on a nearly full disk needs that disk.
 //!
-//! A query reads as fast as it can, so it could delay the purge until the journal has no space left. Queries are not
-//! stopped altogether, because an `undo` may need the files that the purge is about to delete.
+//! A query reads as fast as it can, so it could delay the purge until the journal has no space left. Queries that
+//! recover data are never slowed, because they may need the files that the purge is about to delete.
 
 use std::cell::Cell;
 use std::sync::Mutex;
@@ -16,18 +16,18 @@ use crate::control::{CodedFailure, Machines};
 /// How often a running query asks the replica about a purge.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// During a purge, queries may run for one second in this many.
+/// During a purge, listings may run for one second in this many.
 const SLOWDOWN: u32 = 4;
-/// How long queries run at full speed first. A short query thus ends before the purge deletes its files.
+/// How long listings run at full speed first, so that an occasional short one does not wait.
 const BURST: Duration = Duration::from_secs(3);
 /// The most time that is charged at once. It bounds each wait, also if the query was blocked by a slow client.
 const CHARGE_MAX: Duration = Duration::from_secs(3);
 
-const PURGE_NOTE: &str = "The server was purging a nearly full disk during this query. A purge slows queries, and the \
-                          files that it deletes can look damaged. If the result is incomplete, ask another member, or \
-                          run the query again after the purge";
+const PURGE_NOTE: &str = "The server was purging a nearly full disk during this query. A purge can cause a timeout, \
+                          and the files that it deletes can look damaged. Another member or a backup may still have \
+                          those changes";
 
-/// All queries share one budget, so that many short queries cannot take more of the disk than one long query.
+/// All listings share one budget, so that many short ones cannot take more of the disk than one long one.
 static BUDGET: Mutex<Budget> = Mutex::new(Budget::new());
 
 /// A token bucket for the running time of queries.
@@ -52,20 +52,31 @@ impl Budget {
     }
 }
 
+/// What a query is for.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    /// It lists changes, and yields to a purge.
+    Listing,
+    /// It reads a past state or prepares an undo. It neither waits nor uses up the budget.
+    Recovery,
+}
+
 /// The throttle of one query. It is created on the control thread, and used on the query's thread.
 pub(super) struct PurgeThrottle {
     machines: Machines,
     runtime: Handle,
+    purpose: Purpose,
     /// When the query last continued after a poll. `None` until its first poll.
     running_since: Cell<Option<Instant>>,
     has_seen_purge: Cell<bool>,
 }
 
 impl PurgeThrottle {
-    pub fn new(machines: &Machines) -> PurgeThrottle {
+    pub fn new(machines: &Machines, purpose: Purpose) -> PurgeThrottle {
         PurgeThrottle {
             machines: machines.clone(),
             runtime: Handle::current(),
+            purpose,
             running_since: Cell::new(None),
             has_seen_purge: Cell::new(false),
         }
@@ -107,6 +118,9 @@ impl PurgeThrottle {
     /// Charges the time since the last poll. Returns when the query may continue.
     fn charge(&self) -> Instant {
         let now = Instant::now();
+        if self.purpose == Purpose::Recovery {
+            return now;
+        }
         let ran = self.running_since.get().map_or(Duration::ZERO, |since| now - since);
         now + BUDGET.lock().expect("no holder panics").charge(ran, now)
     }

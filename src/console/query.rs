@@ -30,7 +30,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use super::forbidden;
-use super::purge_throttle::PurgeThrottle;
+use super::purge_throttle::{PurgeThrottle, Purpose};
 use super::user::User;
 use crate::control::{CodedFailure, Failure};
 
@@ -64,6 +64,7 @@ pub(super) struct QuerySlot {
     user: User,
     is_super: bool,
     deadline: Instant,
+    purpose: Purpose,
     pub page_bytes: usize,
     _permit: Arc<SemaphorePermit<'static>>,
 }
@@ -90,7 +91,19 @@ impl QuerySlot {
         };
         let tree_bytes = control.machines.replica(|replica, _, _| replica.restore_limits().tree_bytes).await?;
         let page_bytes = (tree_bytes / PAGES_PER_TREE_LIMIT).clamp(PAGE_BYTES_MIN, PAGE_BYTES_MAX) as usize;
-        Ok(QuerySlot { user: user.clone(), is_super, deadline, page_bytes, _permit: Arc::new(permit) })
+        Ok(QuerySlot {
+            user: user.clone(),
+            is_super,
+            deadline,
+            purpose: Purpose::Recovery,
+            page_bytes,
+            _permit: Arc::new(permit),
+        })
+    }
+
+    /// Makes this slot's queries yield to a purge on a nearly full disk.
+    pub fn for_listing(self) -> QuerySlot {
+        QuerySlot { purpose: Purpose::Listing, ..self }
     }
 
     /// Runs `query`, and returns its whole result. The result must fit into one page, and the query stops at the
@@ -100,7 +113,7 @@ impl QuerySlot {
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, CodedFailure> {
         let ((answer, answered), deadline) = (oneshot::channel(), self.deadline);
-        let throttle = PurgeThrottle::new(&self.user.console.control.machines);
+        let throttle = PurgeThrottle::new(&self.user.console.control.machines, self.purpose);
         let work =
             move |source: Result<Source<'_>, Error>, permissions: Option<&dyn Asker>, staleness: Option<Caveat>| {
                 let is_over = throttle.wrap(|| answer.is_closed() || Instant::now() > deadline);
@@ -123,7 +136,7 @@ impl QuerySlot {
         query: impl FnOnce(&Source<'_>, Option<&dyn Asker>, &mut Sender) -> Result<T, Error> + Send + 'static,
     ) -> Result<Response, Failure> {
         let (mut sender, response) = self.sender(records::CONTENT_TYPE);
-        let throttle = PurgeThrottle::new(&self.user.console.control.machines);
+        let throttle = PurgeThrottle::new(&self.user.console.control.machines, self.purpose);
         let work =
             move |source: Result<Source<'_>, Error>, permissions: Option<&dyn Asker>, staleness: Option<Caveat>| {
                 let chunks = sender.chunks.clone();

@@ -259,37 +259,57 @@ def is_query_asleep(member: Member) -> bool:
     return False
 
 
-def test_a_purge_slows_long_queries_but_lets_short_ones_finish():
-    """At this disk's speed, the check of the snapshot takes much longer than a query may."""
+SHORT_LISTING = "/api/history?path=/&limit=1"
+
+
+@contextlib.contextmanager
+def during_a_long_check() -> Iterator[tuple[Member, ThreadPoolExecutor]]:
+    """A server whose purge needs about a minute to verify a snapshot. The purge must not end before the test does."""
     with small(1, "", "snapCount=60\n", ext4_mb=1024, segment_mb=16, limited=True) as cluster, ThreadPoolExecutor(1) as pool:
         server = cluster[1]
         if not cluster.disks.slow:
             raise Skipped("it needs a control group that limits reads from this disk (root)")
-        # Almost no segment can be indexed, so the long query has much to read.
+        # Almost no segment can be indexed, so a query for an old znode has much to read.
         cluster.disks.limit_reads(1, server.data, 200_000)
         with server.connect() as client:
             for number in range(100):
                 client.create(f"/n{number}", bytes(500_000))
-            # The newest writes are small, so the short query has little to read.
+            # The newest writes are small, so the short listing has little to read.
             while len(files(server, "snapshot.*")) < 8:
                 client.set("/", b"")
                 time.sleep(0.02)
         cluster.disks.limit_reads(1, server.data, 1 << 20)
-        short = "/api/history?path=/&limit=1"
-        wait_for("the short query's files are in the page cache", lambda: http(server, short)[0] == 200, 60)
+        wait_for("the short listing's files are in the page cache", lambda: http(server, SHORT_LISTING)[0] == 200, 60)
         make_space_low(server)
         time.sleep(2)
-        status = http(server, short)[0]
-        expect(status == 200 and "RK2111" not in server.words, f"the query is answered during the check: {status}")
+        try:
+            yield server, pool
+            expect("RK2111" not in server.words, "the check lasted for the whole test")
+        finally:
+            cluster.disks.limit_reads(1, server.data, 1 << 30)
+        says(server, "RK2111")
+        wait_for("a long listing is answered", lambda: http(server, "/api/history?path=/n1")[0] == 200, 60)
 
-        query, sleeps = pool.submit(http, server, "/api/history?path=/n1"), 0
+
+def test_a_purge_slows_long_listings_but_lets_short_ones_finish():
+    with during_a_long_check() as (server, pool):
+        expect(http(server, SHORT_LISTING)[0] == 200, "the short listing is answered")
+        listing, sleeps = pool.submit(http, server, "/api/history?path=/n1"), 0
         while sleeps < 20:
-            expect(not query.done(), f"the long query yields the disk: it was seen asleep {sleeps} times")
+            expect(not listing.done(), f"the long listing yields the disk: it was seen asleep {sleeps} times")
             sleeps += is_query_asleep(server)
             time.sleep(0.05)
-        cluster.disks.limit_reads(1, server.data, 1 << 30)
-        says(server, "RK2111")
-        wait_for("a long query is answered", lambda: http(server, "/api/history?path=/n1")[0] == 200, 60)
+
+
+def test_a_purge_does_not_slow_an_undo():
+    """A throttled query would sleep for over half of the samples."""
+    with during_a_long_check() as (server, pool):
+        search, sleeps = pool.submit(http, server, "/api/accident?path=/n1"), 0
+        for _ in range(120):
+            sleeps += is_query_asleep(server)
+            time.sleep(0.1)
+        expect(not search.done(), "the search for the accident ran during all samples")
+        expect(sleeps < 30, f"the search keeps reading: it was seen asleep {sleeps} times")
 
 
 def test_the_history_works_on_a_disk_that_stays_low():

@@ -188,7 +188,7 @@ impl Replica {
     }
 
     /// Whether disk space is low, and the server is verifying a snapshot or deleting files. The journal may run out of
-    /// space if that takes long, so indexing stops and history queries are throttled meanwhile.
+    /// space if that takes long, so indexing stops and listings of the history are slowed meanwhile.
     #[doc(hidden)]
     pub fn is_purge_urgent(&self) -> bool {
         self.is_low_on_space() && self.core.storage.snapshots.is_freeing_space()
