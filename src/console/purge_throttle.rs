@@ -25,7 +25,7 @@ const CHARGE_MAX: Duration = Duration::from_secs(3);
 
 const PURGE_NOTE: &str = "The server was purging a nearly full disk during this query. A purge can cause a timeout, \
                           and the files that it deletes can look damaged. Another member or a backup may still have \
-                          those changes";
+                          the deleted part of the history";
 
 /// All listings share one budget, so that many short ones cannot take more of the disk than one long one.
 static BUDGET: Mutex<Budget> = Mutex::new(Budget::new());
