@@ -17,3 +17,4 @@ mod v0_4_0_hidden;
 mod v0_5_0;
 #[rustfmt::skip]
 mod v0_5_0_hidden;
+mod v0_6_0;
