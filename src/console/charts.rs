@@ -14,7 +14,7 @@ use axum::Json;
 use axum::extract::Query;
 use ringkeeper_machines::admin::ExecutorLoad;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics, Summary};
-use ringkeeper_state::mail::{ReplicaReport, Report, ShardReport, Spread, SurveyKind};
+use ringkeeper_state::mail::{Latencies, ReplicaReport, Report, RequestKind, STAGES, ShardReport, Spread, SurveyKind};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -50,8 +50,10 @@ pub(super) struct Point {
     read_ms: Option<f64>,
     write_ms: Option<f64>,
     pub sync_ms: Option<f64>,
-    read_p99_ms: Option<u64>,
-    write_p99_ms: Option<u64>,
+    read_p99_ms: Option<f64>,
+    write_p99_ms: Option<f64>,
+    /// The mean time of a write in each of [`STAGES`].
+    stages_ms: Option<[f64; STAGES.len()]>,
     sync_p99_ms: Option<u64>,
     /// The memory of the whole process.
     resident_bytes: Option<u64>,
@@ -102,6 +104,17 @@ fn p99(before: &Report, now: &Report, family: Advanced) -> Option<u64> {
     (count > 0).then(|| spread.quantile_since(&earlier_spread, count, 0.99).min(later.max()))
 }
 
+fn latencies_between(before: &Report, now: &Report) -> Latencies {
+    let (Some(before), Some(now)) = (&before.replica.metrics, &now.replica.metrics) else {
+        return Latencies::default();
+    };
+    let (before, now) = (&before.latencies, &now.latencies);
+    Latencies {
+        requests: std::array::from_fn(|at| now.requests[at].since(&before.requests[at])),
+        write_stages: std::array::from_fn(|at| now.write_stages[at].since(&before.write_stages[at])),
+    }
+}
+
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.split_whitespace().next()?;
@@ -117,8 +130,12 @@ impl Point {
             let count = rise(&|it| summary(it).count) as f64;
             (count / seconds, (count > 0.0).then(|| rise(&|it| summary(it).sum) as f64 / count))
         };
-        let (reads, read_ms) = rate_and_mean(|it| &it.advanced(Advanced::Readlatency).summary);
-        let (writes, write_ms) = rate_and_mean(|it| &it.advanced(Advanced::Updatelatency).summary);
+        let (reads, _) = rate_and_mean(|it| &it.advanced(Advanced::Readlatency).summary);
+        let (writes, _) = rate_and_mean(|it| &it.advanced(Advanced::Updatelatency).summary);
+        let Latencies { requests, write_stages } = latencies_between(before, now);
+        let [read, write] = [RequestKind::Read, RequestKind::Write].map(|kind| requests[kind as usize]);
+        // Whole microseconds keep the JSON short.
+        let ms = |micros: f64| micros.round() / 1000.0;
         let sum = |read: fn(&ShardReport) -> u64| now.shards.iter().map(read).sum();
         let (tree, host) =
             (now.shards.iter().find_map(|shard| shard.tree.clone()).unwrap_or_default(), &now.replica.host);
@@ -129,11 +146,12 @@ impl Point {
             writes,
             sent: counted(Counter::ResponseBytes) as f64 / seconds,
             received: counted(Counter::BytesReceivedCount) as f64 / seconds,
-            read_ms,
-            write_ms,
+            read_ms: read.mean_micros().map(ms),
+            write_ms: write.mean_micros().map(ms),
             sync_ms: rate_and_mean(|it| it.basic(Basic::Fsynctime)).1,
-            read_p99_ms: p99(before, now, Advanced::Readlatency),
-            write_p99_ms: p99(before, now, Advanced::Updatelatency),
+            read_p99_ms: read.quantile_micros(0.99).map(ms),
+            write_p99_ms: write.quantile_micros(0.99).map(ms),
+            stages_ms: (write.count() > 0).then(|| write_stages.map(|it| it.mean_micros().map_or(0.0, ms))),
             sync_p99_ms: p99(before, now, Advanced::SyncProcessorQueueFlushTimeMs),
             resident_bytes: resident_bytes(),
             connections: sum(|it| it.connection_count),

@@ -80,6 +80,7 @@ impl Rig {
             tree.apply(&header, &txn, &mut Changes::new()).unwrap();
         }
         let mut shard = Shard::new(Settings::defaults(SHARD, 1, 2000), tree.replicate(), zxid, now.mono);
+        shard.sample_requests();
         let mut out = Effects::default();
         let conn = shard.on_accept("127.0.0.1:4000".parse().unwrap(), now, &mut out);
         let mut rig = Rig { shard, out, now, conn };
@@ -105,6 +106,7 @@ impl Rig {
         let length = output.len();
         output.clear();
         self.shard.on_flushed(self.conn, self.now, &mut self.out);
+        self.shard.time_samples(self.now.mono, self.now.mono);
         length
     }
 }

@@ -15,6 +15,8 @@ from looking import HOSTILE, judge_access, strip
 from member import wait_for
 from shop import queue_up
 
+STAGES = ("queue", "judge", "disk", "quorum", "apply", "send")
+
 
 def log_in(page, login):
     button(page, "Log in").click()
@@ -173,7 +175,11 @@ def the_busy_come_first_and_all_members_are_measured(shop, browser):
         it["write_p99_ms"] is not None and it["resident_bytes"] for it in api(server, "metrics", all="true")[1]["others"][0]["points"]))
     page = browser.open(server, "metrics")
     expect(page.locator(".card", has_text="Writes, 99th percentile").locator(".legend")).to_have_text(re.compile("on 1.*on 2.*on 3"))
+    stages = page.locator(".card", has_text="Stages of a write on 2").locator(".legend")
+    works_until("the stages are shown", lambda: re.fullmatch("".join(rf"[\d.]+ [µm]?s{it}" for it in STAGES), stages.text_content()))
     button(page, "Member 2").click()
+    reads = page.locator(".card", has_text="Latency of reads").locator(".legend")
+    works_until("reads have a latency", lambda: busy.exists("/") and re.match(r"[1-9][\d.]* [µm]smean", reads.text_content()))
     expect(page.locator(".card", has_text="Memory").locator(".legend")).to_have_text(re.compile("Bprocess"))
 
 

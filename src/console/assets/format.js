@@ -23,8 +23,10 @@ export function duration(ms) {
   return `${Number((ms / size).toFixed(ms < 1 ? 2 : ms < 10 * size ? 1 : 0))} ${unit}`;
 }
 
-/** The server measures whole milliseconds. */
+/** For what the server measures in whole milliseconds. */
 export const latency = ms => (ms === 0 ? '<1 ms' : duration(ms));
+/** For what it measures in microseconds. */
+export const fine = ms => (ms != null && ms < 0.9995 ? `${Math.round(ms * 1000)} µs` : duration(ms));
 export const age = at => duration(Math.max(1000, Date.now() - at)).replace(/\.\d/, '');
 export const clock = at => new Date(at).toTimeString().slice(0, 8);
 

@@ -42,8 +42,16 @@ pub(super) async fn metrics(State(control): State<Control>) -> Result<impl IntoR
     let process = control.config.http.exports_process.then(|| process(scrapes.started_wall)).flatten();
     let now = base::Instant(scrapes.started.elapsed().as_micros() as u64);
     let text = scrapes.exporter.lock().expect("no holder panics").scrape(&report, process.as_ref(), now);
-    let text = text + &scrape_executors(&control.machines.loads()) + &scrape_znode_limits(&ratios);
+    let mut loads = control.machines.loads();
+    loads.iter_mut().for_each(|load| load.cpu_wait = load.thread_id.and_then(cpu_wait));
+    let text = text + &scrape_executors(&loads) + &scrape_znode_limits(&ratios);
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text))
+}
+
+/// How long a thread has waited on a run queue. `None` on a kernel that keeps no such statistics.
+fn cpu_wait(thread_id: i32) -> Option<Duration> {
+    let statistics = std::fs::read_to_string(format!("/proc/self/task/{thread_id}/schedstat")).ok()?;
+    Some(Duration::from_nanos(statistics.split_whitespace().nth(1)?.parse().ok()?))
 }
 
 /// How close znodes are to their size and counter limits, by (kind of limit, path). A ratio of 1 is the limit.

@@ -9,6 +9,10 @@ pub struct ExecutorLoad {
     pub name: String,
     /// The CPU that the thread is pinned to, if any.
     pub cpu: Option<usize>,
+    /// The kernel's id of the thread, once it runs.
+    pub thread_id: Option<i32>,
+    /// The time that the thread has been ready to run without having a CPU. Only a scrape fills this in.
+    pub cpu_wait: Option<Duration>,
     pub connections: usize,
     pub total: Work,
     /// The work of about the last second.

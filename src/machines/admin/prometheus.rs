@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{Display, Write};
+use std::time::Duration;
 
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Metrics, Summary};
-use ringkeeper_state::mail::{HostFacts, Report, Spread};
+use ringkeeper_state::mail::{Histogram, HostFacts, Latencies, Report, RequestKind, STAGES, Spread};
 use ringkeeper_wire::base::{Instant, ServerId};
 
 use super::executors::{ExecutorLoad, Work};
@@ -51,6 +52,11 @@ fn executors(loads: &[ExecutorLoad]) -> Page {
     let help = "time that an executor thread worked, excluding sleep and busy polling; its rate is the utilization";
     page.family("ringkeeper_executor_busy_seconds_total", "counter", help);
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.total.busy.as_secs_f64()));
+    let help = "time that an executor thread was ready to run but had no CPU; a high rate means that its CPU is shared";
+    page.family("ringkeeper_executor_cpu_wait_seconds_total", "counter", help);
+    for ExecutorLoad { name, cpu_wait, .. } in loads {
+        cpu_wait.iter().for_each(|time| page.sample("", &[("executor", name)], time.as_secs_f64()));
+    }
     page.family("ringkeeper_executor_connections", "gauge", "client connections of an executor");
     loads.iter().for_each(|it| page.sample("", &[("executor", &it.name)], it.connections));
     let help = "time that a batch of messages waited in this executor's mailbox";
@@ -62,16 +68,22 @@ fn executors(loads: &[ExecutorLoad]) -> Page {
     let help = "length of one turn of an executor's event loop; new requests wait for its end";
     page.family("ringkeeper_executor_turn_seconds", "histogram", help);
     for ExecutorLoad { name, total, .. } in loads {
-        let bounds = Work::TURN_MICROS.iter().map(|micros| (*micros as f64 / 1e6).to_string());
-        let mut count = 0;
-        for (bound, turns) in bounds.chain(["+Inf".to_owned()]).zip(total.turns) {
-            count += turns;
-            page.sample("_bucket", &[("executor", name), ("le", &bound)], count);
-        }
-        page.sample("_count", &[("executor", name)], count);
-        page.sample("_sum", &[("executor", name)], total.busy.as_secs_f64());
+        page.histogram(("executor", name), &Work::TURN_MICROS, &total.turns, total.busy);
     }
     page
+}
+
+fn latencies(page: &mut Page, latencies: &Latencies) {
+    let write = |page: &mut Page, label, it: &Histogram| {
+        page.histogram(label, &Histogram::BOUNDS_MICROS, &it.buckets, Duration::from_micros(it.sum_micros));
+    };
+    let help =
+        "time from reading a request until the socket has taken its reply, by kind (read, write or sync); sampled";
+    page.family("ringkeeper_request_seconds", "histogram", help);
+    RequestKind::ALL.iter().zip(&latencies.requests).for_each(|(kind, it)| write(page, ("kind", kind.name()), it));
+    let help = "time that a write spent in each stage (queue, judge, disk, quorum, apply and send); sampled";
+    page.family("ringkeeper_write_stage_seconds", "histogram", help);
+    STAGES.into_iter().zip(&latencies.write_stages).for_each(|(stage, it)| write(page, ("stage", stage), it));
 }
 
 /// The used fraction of a limit, by its kind and a znode's path.
@@ -143,6 +155,7 @@ impl Exporter {
         page.counter("quota_exceeded_error_per_namespace", self.counters_end_with_total, help);
         sources.quota_exceeded().into_iter().for_each(|(key, count)| page.sample("", &[("key", key)], count));
         self.summaries(&mut page, &sources, now);
+        latencies(&mut page, report.replica.metrics.as_ref().map_or(&Latencies::default(), |it| &it.latencies));
         for (name, field, help) in PER_NAMESPACE {
             page.family(name, "summary", help);
             sources.namespaces(field).into_iter().for_each(|(key, combined)| page.totals(&[("key", key)], &combined));
@@ -303,6 +316,18 @@ impl Page {
             text.push_str(if at + 1 == labels.len() { "\"}" } else { "\"" });
         }
         writeln!(text, " {value}").expect("a String takes everything");
+    }
+
+    /// `buckets` has one more element than `bounds_micros`, for the values above all bounds.
+    fn histogram(&mut self, label: (&str, &str), bounds_micros: &[u64], buckets: &[u64], sum: Duration) {
+        let bounds = bounds_micros.iter().map(|micros| (*micros as f64 / 1e6).to_string());
+        let mut count = 0;
+        for (bound, in_bucket) in bounds.chain(["+Inf".to_owned()]).zip(buckets) {
+            count += in_bucket;
+            self.sample("_bucket", &[label, ("le", &bound)], count);
+        }
+        self.sample("_count", &[label], count);
+        self.sample("_sum", &[label], sum.as_secs_f64());
     }
 
     fn totals(&mut self, labels: Labels<'_>, summary: &Summary) {

@@ -96,10 +96,16 @@ impl Replica {
         }
     }
 
-    /// Records that this turn's requests were ordered by `now`, for the slow request log. The replica cannot measure
-    /// that itself, because it gets one timestamp per turn. Optional.
+    /// Records when the replica's part of this turn begins, to time the stages of writes. Optional.
+    #[doc(hidden)]
+    pub fn on_clock(&mut self, now: Instant) {
+        self.core.telemetry.stages.on_clock(now);
+    }
+
+    /// Records that this turn's requests were ordered by `now`, to time the stages of writes. The replica cannot
+    /// measure that itself, because it gets one timestamp per turn. Optional.
     pub fn on_ordered(&mut self, now: Instant) {
-        self.core.telemetry.slow.validated.advance_to(self.core.zxids.proposed, now);
+        self.core.telemetry.stages.on_validated(self.core.zxids.proposed, now);
     }
 
     /// The last slow requests of this server's clients, oldest first.

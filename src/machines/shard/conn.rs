@@ -76,6 +76,8 @@ pub struct Conn {
     pub is_withheld: bool,
     /// The driver has offered the output to the socket, and a part of it is left. Such output cannot be withheld.
     pub is_partly_sent: bool,
+    /// The output holds a reply that `sampling.rs` is timing.
+    pub has_sample: bool,
     /// The client once resumed sending after a silence of nearly two thirds of its timeout, so its library pings
     /// unusually late. Watch events are normally withheld while a ping is overdue, but not for this client. Never
     /// reset.
@@ -271,6 +273,7 @@ impl Conn {
             is_send_scheduled: false,
             is_withheld: false,
             is_partly_sent: false,
+            has_sample: false,
             pings_late: false,
             is_reading: true,
             is_stalled: false,

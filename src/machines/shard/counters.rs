@@ -8,6 +8,7 @@ use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::console::ChangeInfo;
 use super::refusals::Refusals;
+use super::sampling::Sampler;
 use super::serve::RequestMeta;
 use super::slow::SlowReplies;
 
@@ -16,6 +17,7 @@ pub(super) struct Counters {
     pub stats: ShardStats,
     pub metrics: Metrics,
     pub failed_logins: super::FailedLogins,
+    pub sampler: Sampler,
     /// A run of similar replies to writes that is not yet counted in `stats` and `metrics`. Counting a run at once is
     /// cheaper. Always `None` between two batches of committed entries.
     buffered_write_stats: Option<ReplyStats>,

@@ -73,6 +73,7 @@ mod reading;
 mod refusals;
 mod replies;
 mod report;
+mod sampling;
 mod sasl;
 mod serve;
 mod settings;
@@ -353,6 +354,7 @@ impl Shard {
         self.clients.allowance.rebalance(&self.settings, self.clients.memory());
         self.clients.allowance.rebalance_listings(self.committed.listings.memory());
         self.counters.stats.slow_replies.report_slow(&mut self.clients, &self.settings, now.mono, out);
+        self.counters.sampler.on_tick(|conn| self.clients.conns.get(conn).is_some(), out);
         self.committed.listings.trim(self.clients.allowance.listing_bytes_limit(self.clients.memory()), now.mono);
         self.release_stalled(now, out);
         self.resume_reading_ahead(out);
@@ -381,6 +383,9 @@ impl Shard {
         let Some(c) = self.clients.conns.get_mut(conn).filter(|c| !c.is_withheld) else { return };
         c.last_active = now.mono;
         c.extras.on_sent(c.output.len());
+        if c.has_sample {
+            self.counters.sampler.on_flushed(conn, c);
+        }
         c.is_partly_sent = c.has_unsent();
         if c.is_partly_sent {
             schedule_send(c, out);

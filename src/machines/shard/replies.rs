@@ -6,8 +6,10 @@
 //! - The *driver* is the I/O layer that owns the sockets and calls the shard.
 //! - A *turn* is one iteration of the event loop.
 
+use ringkeeper_state::mail::RequestKind;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid, Zxid, limits};
 use ringkeeper_wire::codec::frame::LENGTH_BYTES;
+use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::reply;
 
 use super::conn::Replies;
@@ -93,6 +95,9 @@ impl ReplyHandler<'_> {
     #[inline(always)]
     pub fn record_replies(&mut self, conn: ConnId, reply_stats: &ReplyStats, now: Now, out: &mut Effects) {
         self.counters.count_for_shard(reply_stats, now);
+        if reply_stats.last.op != OpCode::Ping && !reply_stats.last.op.goes_to_replica() {
+            self.sample(RequestKind::Read, conn, reply_stats);
+        }
         self.record_for_conn(conn, reply_stats, now, out);
     }
 
@@ -111,7 +116,18 @@ impl ReplyHandler<'_> {
         let reply_stats = ReplyStats::single(meta, bytes, error);
         self.clients.budget.charge(budget::cost_of_bytes(reply_stats.bytes));
         self.counters.buffer_write_stats(reply_stats, now);
+        self.sample(if meta.op == OpCode::Sync { RequestKind::Sync } else { RequestKind::Write }, conn, &reply_stats);
         self.record_for_conn(conn, &reply_stats, now, out);
+    }
+
+    /// Times the last of these replies, if a sample is due. A write is the transaction that was applied last.
+    #[inline(always)]
+    fn sample(&mut self, kind: RequestKind, conn: ConnId, reply_stats: &ReplyStats) {
+        if self.counters.sampler.is_due_after(kind, reply_stats.count)
+            && let Some(c) = self.clients.conns.get_mut(conn)
+        {
+            self.counters.sampler.take(kind, (conn, c), self.committed.applied, reply_stats.last.arrived);
+        }
     }
 
     /// Updates the connection's statistics, and schedules the send. Resets the connection if it has too much unsent

@@ -14,6 +14,7 @@ mod pool;
 mod read_only;
 mod reads;
 pub(super) mod rig;
+mod sampling;
 mod sasl;
 mod slices;
 mod slow_readers;

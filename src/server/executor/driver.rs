@@ -246,6 +246,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
     pub fn run(mut self, initial_effects: replica::Effects, mut meter: Meter) {
         self.replica_out = initial_effects;
         self.carry_out_replica(clock::now());
+        self.shard.iter_mut().for_each(|shard| shard.machine.sample_requests());
         let mut last_work_at = clock::now().mono;
         loop {
             let now = clock::now();
@@ -266,6 +267,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
             if did_work || !may_spin {
                 let end = clock::mono();
                 meter.on_busy(now.mono, end);
+                self.shard.iter_mut().for_each(|shard| shard.machine.time_samples(self.stalls.stage_began(), end));
                 if let Some(stall) = self.stalls.end_turn(now.mono, end) {
                     stall.log();
                 }
@@ -480,6 +482,7 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         let Some(replica) = &mut self.replica else { return false };
         let out = &mut self.replica_out;
         let mut did_work = false;
+        replica.machine.on_clock(self.stalls.stage_began());
         if let Some(peers) = &mut replica.peers {
             did_work |= peers.receive(&mut replica.machine, &self.engine.poller, now, out);
         }
@@ -492,7 +495,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if !self.replica_backlog.is_empty() {
             did_work = true;
             feed_replica(&mut replica.machine, &mut self.replica_backlog, now, out);
-            // A timestamp for the slow request log.
             replica.machine.on_ordered(clock::mono());
             if !self.replica_backlog.is_empty() {
                 // The writes have used up this turn, so a shard on this thread gets only its minimum for deferred work.

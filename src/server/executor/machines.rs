@@ -85,6 +85,12 @@ pub trait ShardMachine: Send + 'static {
         }
         false
     }
+    /// Begins to sample requests for the histograms of latencies.
+    #[doc(hidden)]
+    fn sample_requests(&mut self) {}
+    /// Tells when this turn began to send its replies, and when it had finished.
+    #[doc(hidden)]
+    fn time_samples(&mut self, _answered: Instant, _sent: Instant) {}
     /// Takes a four-letter word with a long listing, for the control thread.
     #[doc(hidden)]
     fn take_list_order(&mut self) -> Option<shard::ListOrder> {
@@ -138,7 +144,10 @@ pub trait ShardMachine: Send + 'static {
 /// The methods of the replica that the driver calls; see [`replica::Replica`].
 pub trait ReplicaMachine: Send + 'static {
     fn prefetch(&self, _mail: &[ToReplica]) {}
-    /// Records when this turn's requests were ordered, for the slow request log.
+    /// Records when the replica's part of this turn begins, to time the stages of writes.
+    #[doc(hidden)]
+    fn on_clock(&mut self, _now: Instant) {}
+    /// Records when this turn's requests were ordered, to time the stages of writes.
     fn on_ordered(&mut self, _now: Instant) {}
     fn on_mail(&mut self, mail: ToReplica, now: Now, out: &mut replica::Effects);
     fn on_turn_end(&mut self, now: Now, out: &mut replica::Effects);
@@ -242,6 +251,13 @@ impl ShardMachine for shard::Shard {
     #[inline]
     fn take_list_order(&mut self) -> Option<shard::ListOrder> {
         self.take_list_order()
+    }
+    fn sample_requests(&mut self) {
+        self.sample_requests();
+    }
+    #[inline]
+    fn time_samples(&mut self, answered: Instant, sent: Instant) {
+        self.time_samples(answered, sent);
     }
     fn has_watches(&self) -> bool {
         self.has_watches()
@@ -365,6 +381,9 @@ impl ReplicaMachine for replica::Replica {
     }
     fn ledger(&self) -> Ledger {
         Ledger { note: self.note(), identity: self.identity() }
+    }
+    fn on_clock(&mut self, now: Instant) {
+        self.on_clock(now);
     }
     fn on_ordered(&mut self, now: Instant) {
         self.on_ordered(now);

@@ -51,6 +51,7 @@ impl Meter {
         let Ok(mut published) = self.published.try_lock() else { return };
         let time = Duration::from_micros(now.micros_since(self.period_start.replace(now).unwrap_or(now)));
         published.connections = connections;
+        published.thread_id.get_or_insert_with(|| rustix::thread::gettid().as_raw_nonzero().get());
         published.add(Work { time, ..std::mem::take(&mut self.work) });
     }
 }

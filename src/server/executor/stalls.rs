@@ -60,6 +60,11 @@ impl Stalls {
         }
     }
 
+    /// The latest reading of the clock in this turn.
+    pub fn stage_began(&self) -> Instant {
+        self.stage_began
+    }
+
     /// Returns the turn if it is a stall that should be logged.
     #[inline]
     pub fn end_turn(&mut self, began: Instant, now: Instant) -> Option<Stall> {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use ringkeeper_wire::base::{ServerId, SplitMix64, limits, path};
 use ringkeeper_wire::codec::extension::Extension;
 
-use super::Spread;
+use super::{Latencies, Spread};
 
 const UNUSED: &str = "always 0; exported for compatibility with Apache ZooKeeper";
 
@@ -535,6 +535,9 @@ pub struct Metrics {
     read_bytes: Vec<u64>,
     /// quota_exceeded_error_per_namespace.
     pub quota_exceeded: BTreeMap<Box<str>, u64>,
+    /// Only the replica fills these.
+    #[doc(hidden)]
+    pub latencies: Box<Latencies>,
 }
 
 impl Default for Metrics {
@@ -553,6 +556,7 @@ impl Default for Metrics {
             read_paths: Vec::new(),
             read_bytes: Vec::new(),
             quota_exceeded: BTreeMap::new(),
+            latencies: Box::default(),
         }
     }
 }

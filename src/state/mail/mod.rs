@@ -7,6 +7,7 @@
 //! for calls into a state machine, new connections, connection limits and the audit log.
 
 mod audit;
+mod latency;
 mod lease;
 pub mod metrics;
 mod slow;
@@ -16,6 +17,7 @@ mod to_replica;
 mod to_shard;
 
 pub use audit::{Audited, AuditedWrite, Outcome};
+pub use latency::{Histogram, Latencies, RequestKind, TimedRequest};
 pub use lease::Lease;
 pub use slow::{STAGES, Slow, SlowRequestFacts};
 pub use spread::Spread;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{AuthIds, Instant, Origin, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::opcode::OpCode;
 
-use super::{ShardReport, SlowRequestFacts, SurveyKind};
+use super::{ShardReport, SlowRequestFacts, SurveyKind, TimedRequest};
 
 /// A request that must be ordered: a write, `sync`, or closeSession. The shard has already checked its encoding.
 ///
@@ -73,6 +73,9 @@ pub enum ToReplica {
         shard: ShardId,
         report: Box<ShardReport>,
     },
+    /// The requests that this shard has sampled and timed since its last tick.
+    #[doc(hidden)]
+    Timed(Vec<TimedRequest>),
 }
 
 impl ToReplica {

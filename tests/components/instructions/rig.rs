@@ -100,7 +100,8 @@ impl Rig {
             let settings = shard::Settings::defaults(ShardId(number), SHARDS, 2000);
             Shard::new(settings, replica.tree().replicate(), replica.last_committed(), now.mono)
         };
-        let (shard, bystander) = (shard(0), shard(1));
+        let (mut shard, bystander) = (shard(0), shard(1));
+        shard.sample_requests();
         let (shard_says, conns) = (shard::Effects::default(), Vec::new());
         Rig { replica, shard, bystander, conns, now, shard_says, replica_says: booted.effects }
     }
@@ -201,6 +202,7 @@ impl Rig {
         for conn in self.shard_says.dirty.drain(..).collect::<Vec<_>>() {
             bytes += self.take_output(conn);
         }
+        self.shard.time_samples(self.now.mono, self.now.mono);
         bytes
     }
 

@@ -3,7 +3,7 @@
 import { html, useLayoutEffect, useMemo, useRef, useState } from '../vendor/preact.js';
 import uPlot from '../vendor/uplot.js';
 import { get, usePoll } from '../api.js';
-import { bytes, clock, compact, count, latency, plain, zone } from '../format.js';
+import { bytes, clock, compact, count, fine, latency, plain, zone } from '../format.js';
 import { Asked, Card, Choice, Heading, Legend, Notice } from '../parts.js';
 
 const SPANS = { '5 min': 3e5, '15 min': 9e5, '1 hour': 36e5 };
@@ -18,8 +18,8 @@ const COMPARED = [
   ['Reads a second', compact, 'reads'],
   ['Writes a second', compact, 'writes'],
   ['Waiting requests', count, 'outstanding'],
-  ['Reads, 99th percentile', latency, 'read_p99_ms'],
-  ['Writes, 99th percentile', latency, 'write_p99_ms'],
+  ['Reads, 99th percentile', fine, 'read_p99_ms'],
+  ['Writes, 99th percentile', fine, 'write_p99_ms'],
   ['Disk sync, 99th percentile', latency, 'sync_p99_ms'],
   ['Connections', count, 'connections'],
   ['Watches', count, 'watches'],
@@ -29,8 +29,8 @@ const COMPARED = [
 /** Several numbers of one member. */
 const DETAILS = [
   ['Requests a second', compact, { reads: 'reads', writes: 'writes' }],
-  ['Latency, 99th percentile', latency, { read_p99_ms: 'reads', write_p99_ms: 'writes' }],
-  ['Mean latency', latency, { read_ms: 'reads', write_ms: 'writes' }],
+  ['Latency of reads', fine, { read_ms: 'mean', read_p99_ms: '99th percentile' }],
+  ['Latency of writes', fine, { write_ms: 'mean', write_p99_ms: '99th percentile' }],
   ['Disk sync', latency, { sync_ms: 'mean', sync_p99_ms: '99th percentile' }],
   ['Bytes a second', bytes, { sent: 'sent', received: 'received' }],
   ['Clients', count, { connections: 'connections', sessions: 'sessions', outstanding: 'waiting' }],
@@ -39,8 +39,21 @@ const DETAILS = [
   ['Memory', bytes, { resident_bytes: 'process', data_bytes: 'data', client_bytes: 'clients' }],
 ];
 
+/** In the order of a point's `stages_ms`. */
+const STAGES = ['queue', 'judge', 'disk', 'quorum', 'apply', 'send'];
+
+/** The stages are stacked: each line is drawn at the sum up to its stage, which is its `top`. */
+function stagesOf(title, points) {
+  const sums = points.map(({ at, stages_ms: stages }) => ({
+    at,
+    ...Object.fromEntries((stages ?? []).flatMap((ms, n) => [[STAGES[n], ms], [n, stages.slice(0, n + 1).reduce((sum, it) => sum + it)]])),
+  }));
+  return { title, format: fine, lines: STAGES.map((key, top) => ({ key, top, name: key, points: sums })) };
+}
+
 /** Times and values of a line. A null breaks it. */
-function tableOf({ points, key }) {
+function tableOf({ points, key: own, top }) {
+  const key = top ?? own;
   const pairs = points.flatMap((it, at) => [
     ...(at > 0 && it.at - points[at - 1].at > GAP_MS ? [[it.at - 1, null]] : []),
     ...(it[key] == null ? [] : [[it.at, it[key]]]),
@@ -64,6 +77,8 @@ function drawMarks(plot, times, colour) {
 function options(box, format, lines, shown, onCursor) {
   const colour = (name, alpha = '') => () => getComputedStyle(box).getPropertyValue(name) + alpha;
   const axis = { stroke: colour('--soft'), font: `11px ${getComputedStyle(box).fontFamily}`, ticks: { show: false } };
+  const isStacked = lines[0]?.top != null;
+  const fill = at => colour(`--series-${at % COLOURS}`, isStacked ? '99' : '12');
   const times = (_plot, ticks, _axis, _space, step) => ticks.map(at => clock(at).slice(0, step < 6e4 ? 8 : 5));
   return {
     width: box.clientWidth,
@@ -73,12 +88,13 @@ function options(box, format, lines, shown, onCursor) {
     legend: { show: false },
     cursor: { y: false, sync: { key: 'all' }, drag: { x: false } },
     hooks: { setCursor: [plot => onCursor(plot.data[0][plot.cursor.idx])], draw: [plot => drawMarks(plot, shown.current.marks, colour('--ink')())] },
-    scales: { x: { range: () => shown.current.range }, y: { range: (_plot, _least, most) => [0, Math.max(format === count ? 4 : 1, most * 1.15)] } },
+    scales: { x: { range: () => shown.current.range }, y: { range: (_plot, _least, most) => [0, Math.max(format === count ? 4 : format === fine ? 0.01 : 1, most * 1.15)] } },
     axes: [
       { ...axis, size: 28, space: 80, grid: { show: false }, values: times },
       { ...axis, size: 62, space: 28, grid: { stroke: colour('--line'), width: 1 }, values: (_plot, ticks) => ticks.map(it => (it === 0 ? 0 : (format === count ? compact : format)(it))) },
     ],
-    series: [{}, ...lines.map((_, at) => ({ stroke: colour(`--series-${at % COLOURS}`), fill: colour(`--series-${at % COLOURS}`, '12'), width: 1.5, points: { show: false } }))],
+    series: [{}, ...lines.map((_, at) => ({ stroke: colour(`--series-${at % COLOURS}`), fill: fill(at), width: isStacked ? 0.5 : 1.5, points: { show: false } }))],
+    bands: isStacked ? lines.slice(1).map((_, at) => ({ series: [at + 2, at + 1] })) : [],
   };
 }
 
@@ -126,11 +142,21 @@ function Charts({ members, which, span, marks }) {
     const ends = (chosen.length > 0 ? chosen : members).flatMap(it => (it.points.length > 0 ? [it.points[0].at, it.points.at(-1).at] : []));
     const end = ends.length > 0 ? Math.max(...ends) : Date.now();
     const recent = it => it.points.filter(point => point.at >= end - span);
+    const detail = ([title, format, names]) => ({ title, format, lines: Object.entries(names).map(([key, name]) => ({ key, name, points: recent(chosen[0]) })) });
+    const compared = ([title, format, key]) => ({ title, format, lines: members.map(it => ({ key, name: `on ${it.member}`, points: recent(it) })) });
     return [
       [Math.max(end - span, Math.min(end - 10000, ...ends)), end],
       chosen.length > 0
-        ? DETAILS.map(([title, format, names]) => ({ title, format, lines: Object.entries(names).map(([key, name]) => ({ key, name, points: recent(chosen[0]) })) }))
-        : COMPARED.map(([title, format, key]) => ({ title, format, lines: members.map(it => ({ key, name: `on ${it.member}`, points: recent(it) })) })),
+        ? [
+          ...DETAILS.slice(0, 3).map(detail),
+          stagesOf('Stages of a write, mean', recent(chosen[0])),
+          ...DETAILS.slice(3).map(detail),
+        ]
+        : [
+          ...COMPARED.slice(0, 6).map(compared),
+          ...members.map(it => stagesOf(`Stages of a write on ${it.member}, mean`, recent(it))),
+          ...COMPARED.slice(6).map(compared),
+        ],
     ];
   }, [members, which, span]);
   return html`<div class="grid charts">${charts.map(it => html`<${Chart} key="${it.title} ${it.lines.length}" ...${it} range=${range} marks=${marks} />`)}</div>`;

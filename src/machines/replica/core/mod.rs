@@ -25,6 +25,7 @@ mod sessions;
 mod slow;
 mod snapshots;
 mod space;
+mod stages;
 mod storage;
 mod survey;
 mod telemetry;
@@ -48,10 +49,10 @@ use ringkeeper_wire::base::{Now, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
 pub use sessions::MOVE_XID;
 use sessions::Sessions;
-pub use slow::OrderedBy;
 use snapshots::Snapshots;
 pub use snapshots::SnapshotsOnDisk;
 pub use space::SpacePolicy;
+pub use stages::OrderedBy;
 use storage::Storage;
 pub use survey::copy_expiry_bucket;
 use telemetry::Telemetry;
@@ -165,7 +166,8 @@ impl Core {
             ToReplica::Heard { shard, sessions, through } => self.sessions.on_touches(shard, &sessions, through),
             ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, out),
             ToReplica::TurnedAway(_) => {} // Happens only during a restore, which is logged anyway.
-            ToReplica::Slow(requests) => self.telemetry.slow.record(requests, OrderedBy::ThisServer, now.mono),
+            ToReplica::Slow(requests) => self.telemetry.on_slow(requests, OrderedBy::ThisServer, now.mono),
+            ToReplica::Timed(samples) => self.telemetry.on_timed(&samples, OrderedBy::ThisServer),
             // A monitoring command. Each shard sends its part as `Surveyed`, and the last part completes the answer.
             ToReplica::Survey { origin, kind } => {
                 let gathered = self.telemetry.on_survey(origin, kind, out);

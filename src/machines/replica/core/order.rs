@@ -201,7 +201,7 @@ impl Core {
 
     fn send_to_shards(&mut self, entries: Arc<[Entry]>, out: &mut Effects) {
         self.zxids.released = entries.last().map_or(self.zxids.released, |entry| entry.zxid);
-        self.telemetry.slow.on_released(self.zxids.released, self.sessions.clock.last_advanced());
+        self.telemetry.stages.on_released(self.zxids.released, self.sessions.clock.last_advanced());
         for shard in 0..self.settings.shard_count {
             out.mail.push((ShardId(shard), ToShard::Batch(Arc::clone(&entries))));
         }

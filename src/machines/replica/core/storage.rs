@@ -102,7 +102,7 @@ impl DiskHandler<'_> {
             "only proposals are ever written"
         );
         self.storage.has_durable_batch = true;
-        self.telemetry.slow.durable.advance_to(durable.through(), now.mono);
+        self.telemetry.stages.on_durable(durable.through(), now.mono);
         self.telemetry.on_batch_durable(now, self.settings.slow_sync_ms);
         durable
     }

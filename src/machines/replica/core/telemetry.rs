@@ -6,13 +6,14 @@
 use std::collections::VecDeque;
 
 use ringkeeper_state::journal::DiskEffect;
-use ringkeeper_state::mail::Sizes;
 use ringkeeper_state::mail::metrics::{Advanced, Basic, Counter, Metrics};
+use ringkeeper_state::mail::{RequestKind, Sizes, SlowRequestFacts, TimedRequest};
 use ringkeeper_wire::base::{Instant, Now, ServerId, Throttle, WallMs, Zxid};
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_zab::Leader;
 
 use super::slow::SlowLog;
+use super::stages::{self, OrderedBy, Stages};
 use crate::admin::Survey;
 
 /// The tree's digest is recorded at every zxid that is a multiple of this. Reports show the last `DIGESTS_MAX` digests
@@ -36,6 +37,7 @@ pub struct Telemetry {
     snapshot_opened: Option<Instant>,
     pub(super) slow_sync_count: u64,
     pub slow: SlowLog,
+    pub stages: Stages,
     /// Shared by the log lines that clients can cause in large numbers.
     pub log_throttle: Throttle,
     pub(super) digests: VecDeque<(Zxid, i64)>,
@@ -84,6 +86,7 @@ impl Telemetry {
             snapshot_opened: None,
             slow_sync_count: 0,
             slow: SlowLog::default(),
+            stages: Stages::default(),
             log_throttle: Throttle::default(),
             digests: VecDeque::new(),
             proposal_sizes: Sizes::default(),
@@ -97,8 +100,26 @@ impl Telemetry {
 
     /// A record was appended to the journal's queue.
     pub fn on_record(&mut self, zxid: Zxid, now: Now) {
-        self.slow.begun.advance_to(zxid, now.mono);
+        self.stages.on_begun(zxid, now.mono);
         self.queue_began.get_or_insert(now.mono);
+    }
+
+    pub fn on_slow(&mut self, requests: Vec<SlowRequestFacts>, ordered_by: OrderedBy, now: Instant) {
+        self.slow.record(requests, &self.stages, ordered_by, now);
+    }
+
+    /// Adds a shard's samples to the histograms.
+    pub fn on_timed(&mut self, samples: &[TimedRequest], ordered_by: OrderedBy) {
+        let latencies = &mut *self.metrics.latencies;
+        for sample in samples {
+            latencies.requests[sample.kind as usize].add(sample.sent.micros_since(sample.arrived), sample.weight);
+            if sample.kind == RequestKind::Write {
+                let lengths = stages::lengths(self.stages.ends(sample, ordered_by));
+                for (histogram, micros) in latencies.write_stages.iter_mut().zip(lengths) {
+                    histogram.add(micros, sample.weight);
+                }
+            }
+        }
     }
 
     /// Counts the batch that is about to leave for the disk.

@@ -20,6 +20,10 @@ use crate::replica::member::events::Context;
 use crate::replica::member::role::Role;
 
 impl Member {
+    fn ordered_by(&self) -> OrderedBy {
+        if self.role.leads() { OrderedBy::ThisServer } else { OrderedBy::Leader }
+    }
+
     /// Handles a message from a shard. While there is no leader, requests and handshakes are queued. Notices of closed
     /// connections are queued with them, to keep their order.
     pub(in super::super) fn route_mail(&mut self, mail: ToReplica, cx: &mut Context<'_>) {
@@ -44,10 +48,8 @@ impl Member {
             }
             ToReplica::KeeperWord { origin, word } => self.on_keeper_word(origin, word, cx),
             ToReplica::TurnedAway(count) => self.diagnostics.on_clients_refused(count),
-            ToReplica::Slow(requests) => {
-                let ordered_by = if self.role.leads() { OrderedBy::ThisServer } else { OrderedBy::Leader };
-                cx.core.telemetry.slow.record(requests, ordered_by, cx.now.mono);
-            }
+            ToReplica::Slow(requests) => cx.core.telemetry.on_slow(requests, self.ordered_by(), cx.now.mono),
+            ToReplica::Timed(samples) => cx.core.telemetry.on_timed(&samples, self.ordered_by()),
             // A monitoring command. Each shard sends its part as `Surveyed`, and the last part completes the answer.
             ToReplica::Survey { origin, kind } => {
                 let gathered = cx.core.telemetry.on_survey(origin, kind, cx.out);
