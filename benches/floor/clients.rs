@@ -1,5 +1,8 @@
 //! The client connections of the *floor*, a minimal server that is the baseline for benchmarks. Each request gets a
-//! constant reply. The reply to a write is held back until the write's batch is on disk.
+//! constant reply. The reply to a write is held back until the write's batch is on disk, or, in an ensemble, until
+//! it is committed.
+
+use std::collections::VecDeque;
 
 use ringkeeper::bench::answers::Answers;
 use ringkeeper::bench::wire::{self, op};
@@ -32,6 +35,8 @@ pub struct Client<L> {
     /// The offset in `replies` of the first reply that waits for the batch being written. Replies are sent in order, so
     /// all later replies wait too.
     in_flight: Option<usize>,
+    /// The same offset for each further batch under way. Only an ensemble has more than one.
+    behind: VecDeque<usize>,
     /// The offset of the first reply that waits for the next batch, which is still being collected.
     gathered: Option<usize>,
 }
@@ -61,6 +66,7 @@ impl<L> Clients<L> {
             replies: Vec::new(),
             sent: 0,
             in_flight: None,
+            behind: VecDeque::new(),
             gathered: None,
         };
         assert!(self.slots[place].replace(client).is_none(), "slot {slot} still has a client");
@@ -127,14 +133,17 @@ impl<L> Client<L> {
         Some(at)
     }
 
-    /// Call when the collected batch is submitted to the disk.
+    /// Call when the collected batch is submitted to the disk, or sent to another member.
     pub fn depart(&mut self) {
-        self.in_flight = self.gathered.take();
+        match self.in_flight {
+            None => self.in_flight = self.gathered.take(),
+            Some(_) => self.behind.extend(self.gathered.take()),
+        }
     }
 
-    /// Call when the submitted batch is durable.
+    /// Call when the oldest batch that this client waits for is durable, or committed.
     pub fn land(&mut self) {
-        self.in_flight = None;
+        self.in_flight = self.behind.pop_front();
     }
 
     /// Whether some of its replies may be sent, and others wait for the disk.
@@ -159,7 +168,7 @@ impl<L> Client<L> {
             self.sent = 0;
         } else if self.sent >= CUT_BYTES {
             self.replies.drain(..self.sent);
-            for held in [&mut self.in_flight, &mut self.gathered].into_iter().flatten() {
+            for held in [&mut self.in_flight, &mut self.gathered].into_iter().flatten().chain(&mut self.behind) {
                 *held -= self.sent;
             }
             self.sent = 0;

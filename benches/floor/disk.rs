@@ -50,7 +50,11 @@ impl Batch {
         self.length == 0
     }
 
-    fn clear(&mut self) {
+    pub fn bytes(&self) -> &[u8] {
+        &self.blocks.as_bytes()[..self.length]
+    }
+
+    pub fn clear(&mut self) {
         self.length = 0;
     }
 

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::net::TcpListener;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use ringkeeper::bench::answers::Answers;
@@ -14,26 +14,25 @@ use rustix::event::{Timespec, epoll};
 use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 
-use super::clients::{Clients, Id};
+use super::clients::{Client, Clients, Id};
 use super::commit::Commit;
 
-const LISTENER: u64 = u64::MAX;
-const BELL: u64 = u64::MAX - 1;
+pub const LISTENER: u64 = u64::MAX;
+pub const BELL: u64 = u64::MAX - 1;
 /// The flags that show that the peer has closed the connection, or that it has failed.
-const ENDS: epoll::EventFlags = epoll::EventFlags::RDHUP.union(epoll::EventFlags::HUP).union(epoll::EventFlags::ERR);
+pub const ENDS: epoll::EventFlags =
+    epoll::EventFlags::RDHUP.union(epoll::EventFlags::HUP).union(epoll::EventFlags::ERR);
+/// The events for which a connection is registered.
+pub const SOCKET_EVENTS: epoll::EventFlags =
+    epoll::EventFlags::IN.union(epoll::EventFlags::OUT).union(epoll::EventFlags::RDHUP).union(epoll::EventFlags::ET);
 /// Events taken from the kernel with one call.
-const EVENTS_MAX: usize = 1024;
+pub const EVENTS_MAX: usize = 1024;
 /// The size of the receive buffer. All clients share one buffer, so that it stays in the CPU cache.
-const SCRATCH_BYTES: usize = 64 << 10;
+pub const SCRATCH_BYTES: usize = 64 << 10;
 
 /// Runs the event loop until an error occurs.
 pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin: Duration) -> io::Result<()> {
-    listener.set_nonblocking(true)?;
-    let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    let edge = epoll::EventFlags::IN | epoll::EventFlags::ET;
-    epoll::add(&epoll, &listener, epoll::EventData::new_u64(LISTENER), edge)?;
-    // Each write to the eventfd triggers a new edge, so the eventfd never needs to be read.
-    epoll::add(&epoll, commit.bell(), epoll::EventData::new_u64(BELL), edge)?;
+    let epoll = create(&listener, commit.bell())?;
     let mut clients: Clients<OwnedFd> = Clients::new();
     let mut events = Vec::with_capacity(EVENTS_MAX);
     let mut scratch = vec![0; SCRATCH_BYTES];
@@ -47,7 +46,8 @@ pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin:
                 token => {
                     let (id, flags) = (id(token), event.flags);
                     let ended = flags.intersects(ENDS);
-                    if !receive(id, ended, &mut clients, &mut commit, answers, &mut scratch) {
+                    let take = |client: &mut Client<OwnedFd>, bytes: &[u8]| commit.take(id, client, bytes, answers);
+                    if !receive(id, ended, &mut clients, &mut scratch, take) {
                         clients.remove(id);
                     }
                     dirty.push(id);
@@ -63,16 +63,27 @@ pub fn serve(listener: TcpListener, mut commit: Commit, answers: &Answers, spin:
     }
 }
 
+/// Creates an epoll instance that watches the listener and the bell.
+pub fn create(listener: &TcpListener, bell: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    listener.set_nonblocking(true)?;
+    let epoll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+    let edge = epoll::EventFlags::IN | epoll::EventFlags::ET;
+    epoll::add(&epoll, listener, epoll::EventData::new_u64(LISTENER), edge)?;
+    // Each write to the eventfd triggers a new edge, so the eventfd never needs to be read.
+    epoll::add(&epoll, bell, epoll::EventData::new_u64(BELL), edge)?;
+    Ok(epoll)
+}
+
 fn token(id: Id) -> u64 {
     u64::from(id.slot) << 32 | u64::from(id.generation)
 }
 
-fn id(token: u64) -> Id {
+pub fn id(token: u64) -> Id {
     Id { slot: (token >> 32) as u32, generation: token as u32 }
 }
 
 /// Waits for events. Polls for the duration `spin` before blocking.
-fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::Result<()> {
+pub fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::Result<()> {
     let zero = Timespec { tv_sec: 0, tv_nsec: 0 };
     let mut ask = |patience| match epoll::wait(epoll, spare_capacity(events), patience) {
         Ok(count) => Ok(count > 0),
@@ -91,8 +102,7 @@ fn wait(epoll: &OwnedFd, events: &mut Vec<epoll::Event>, spin: Duration) -> io::
     Ok(())
 }
 
-fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd>) -> io::Result<()> {
-    let all = epoll::EventFlags::IN | epoll::EventFlags::OUT | epoll::EventFlags::RDHUP | epoll::EventFlags::ET;
+pub fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd>) -> io::Result<()> {
     loop {
         match listener.accept() {
             Ok((stream, _)) => {
@@ -100,7 +110,7 @@ fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd
                 let slot = stream.as_raw_fd() as u32;
                 let id = clients.insert(slot, stream.into());
                 let client = clients.get(id).expect("inserted above");
-                epoll::add(epoll, &client.link, epoll::EventData::new_u64(token(id)), all)?;
+                epoll::add(epoll, &client.link, epoll::EventData::new_u64(token(id)), SOCKET_EVENTS)?;
             }
             Err(e) if e.kind() == io::ErrorKind::WouldBlock => return Ok(()),
             Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
@@ -109,21 +119,21 @@ fn accept(listener: &TcpListener, epoll: &OwnedFd, clients: &mut Clients<OwnedFd
     }
 }
 
-/// Reads and answers all available requests. Returns false if the connection must be closed.
-fn receive(
+/// Passes all available bytes to `take`, which says whether they are valid. Returns false if the connection must be
+/// closed.
+pub fn receive(
     id: Id,
     ended: bool,
     clients: &mut Clients<OwnedFd>,
-    commit: &mut Commit,
-    answers: &Answers,
     scratch: &mut [u8],
+    mut take: impl FnMut(&mut Client<OwnedFd>, &[u8]) -> bool,
 ) -> bool {
     let Some(client) = clients.get(id) else { return true };
     loop {
         match recv(&client.link, &mut scratch[..], RecvFlags::DONTWAIT) {
             Ok((0, _)) => return false,
             Ok((count, _)) => {
-                if !commit.take(id, client, &scratch[..count], answers) {
+                if !take(client, &scratch[..count]) {
                     return false;
                 }
                 // A short read has emptied the socket. If the peer has closed, read on to the end of the stream,
@@ -141,7 +151,7 @@ fn receive(
 
 /// Sends the replies that are ready. Errors are ignored, because a later event reports that the socket is writable
 /// again or closed.
-fn flush(id: Id, clients: &mut Clients<OwnedFd>) {
+pub fn flush(id: Id, clients: &mut Clients<OwnedFd>) {
     let Some(client) = clients.get(id) else { return };
     while !client.sendable().is_empty() {
         match send(&client.link, client.sendable(), SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {

@@ -9,14 +9,17 @@
 //!     clients   splits requests, and queues replies
 //!     commit    group commit
 //!     disk      the preallocated log file, and the thread that writes it
+//!     ensemble  a member of three floors that replicate their writes, on epoll only
 //!     epoll     an event loop with one receive and one send per client and iteration
 //!     uring     an event loop with one system call per iteration
 //!
-//! `versus` starts it as `versus floor --engine epoll --port 2181 --file PATH`.
+//! `versus` starts it as `versus floor --engine epoll --port 2181 --file PATH`. For an ensemble, start one with
+//! `--role leader` and two with `--role follower`, in any order, and give all three the same `--quorum-port`.
 
 mod clients;
 mod commit;
 mod disk;
+mod ensemble;
 mod epoll;
 mod uring;
 
@@ -51,13 +54,25 @@ pub struct FloorArgs {
     /// Microseconds to look for work before sleeping
     #[arg(long, default_value_t = 0)]
     spin_us: u64,
+    /// Serve as one of three members: a leader and two followers
+    #[arg(long, value_enum, requires = "quorum_port")]
+    role: Option<ensemble::Role>,
+    /// Port of 127.0.0.1 on which the leader waits for its followers
+    #[arg(long, requires = "role")]
+    quorum_port: Option<u16>,
 }
 
 /// Serves until it is killed.
 pub fn run(args: &FloorArgs) -> Result<(), String> {
+    if args.role.is_some() && args.engine != Engine::Epoll {
+        return Err("a floor with --role has no io_uring engine; use --engine epoll".into());
+    }
     // Grow the file descriptor table now. Otherwise its growth would delay the first thousand connections.
     ringkeeper::runtime::make_room();
     let disk = disk::Disk::start(&args.file).map_err(|e| format!("{}: {e}", args.file.display()))?;
+    // Join before listening, so that an open client port means that the member serves.
+    let join = |(role, port)| ensemble::join(role, port).map_err(|e| format!("quorum port {port}: {e}"));
+    let joined = args.role.zip(args.quorum_port).map(join).transpose()?;
     let listen = || {
         let listener = TcpListener::bind(("127.0.0.1", args.port))?;
         // Accepted sockets inherit this option.
@@ -65,11 +80,12 @@ pub fn run(args: &FloorArgs) -> Result<(), String> {
         Ok(listener)
     };
     let listener = listen().map_err(|e: std::io::Error| format!("port {}: {e}", args.port))?;
-    let (commit, answers) = (commit::Commit::new(disk), Answers::new(VALUE_BYTES));
+    let answers = Answers::new(VALUE_BYTES);
     let spin = Duration::from_micros(args.spin_us);
-    match args.engine {
-        Engine::Epoll => epoll::serve(listener, commit, &answers, spin),
-        Engine::Uring => uring::serve(listener, commit, &answers, spin),
+    match (joined, args.engine) {
+        (Some(member), _) => member.serve(listener, disk, &answers, spin),
+        (None, Engine::Epoll) => epoll::serve(listener, commit::Commit::new(disk), &answers, spin),
+        (None, Engine::Uring) => uring::serve(listener, commit::Commit::new(disk), &answers, spin),
     }
     .map_err(|e| format!("floor on {:?}: {e}", args.engine))
 }

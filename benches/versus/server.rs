@@ -92,6 +92,12 @@ impl Server {
         Ok(server)
     }
 
+    /// Makes a floor a member of an ensemble. It takes its role from the command line, because it reads no zoo.cfg.
+    pub fn set_floor_role(&mut self, leads: bool, quorum_port: u16) {
+        let role = if leads { "leader" } else { "follower" };
+        self.command.extend(["--role", role, "--quorum-port", &quorum_port.to_string()].map(String::from));
+    }
+
     fn write_id(&self) -> Result<(), String> {
         let Some(id) = self.id else { return Ok(()) };
         let path = self.dir.join("data/myid");
