@@ -10,8 +10,8 @@
 //! Times of type `u64` are in nanoseconds.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -50,8 +50,23 @@ struct Task {
     answered: Arc<AtomicU64>,
     /// Set by the main thread to end the run early.
     stop: Arc<AtomicBool>,
+    cpu_time: Arc<ThreadCpuTime>,
+}
+
+/// Lets the main thread read a load thread's CPU time, even after that thread has ended.
+#[derive(Default)]
+struct ThreadCpuTime {
     /// The thread's id, once it runs.
-    thread_id: Arc<AtomicU32>,
+    id: AtomicU32,
+    /// The thread often ends before the last sample is taken, and then has no entry in `/proc`.
+    at_exit: OnceLock<f64>,
+}
+
+impl ThreadCpuTime {
+    fn seconds(&self) -> f64 {
+        let running = system::thread_cpu_seconds(self.id.load(Ordering::Relaxed)).ok();
+        running.or_else(|| self.at_exit.get().copied()).unwrap_or_default()
+    }
 }
 
 /// The result of a run.
@@ -89,7 +104,7 @@ pub fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome
     let stop = Arc::new(AtomicBool::new(false));
     let run_start = Instant::now();
     let mut threads = Vec::new();
-    let mut thread_ids = Vec::new();
+    let mut cpu_times = Vec::new();
     for (number, conns) in conns.into_iter().enumerate() {
         let interval_ns = args.rate.map(|rate| 1e9 * args.threads as f64 / rate);
         let task = Task {
@@ -105,15 +120,19 @@ pub fn run(args: &Run, keys: &KeyArgs, root: &str, plan: Plan) -> Result<Outcome
             seed: number as u64 + 1,
             answered: answered.clone(),
             stop: stop.clone(),
-            thread_id: Arc::default(),
+            cpu_time: Arc::default(),
         };
-        thread_ids.push(task.thread_id.clone());
+        cpu_times.push(task.cpu_time.clone());
         let mut tally = Tally::new(window_start_ns, window_end_ns, by);
-        threads.push(std::thread::spawn(move || run_load_thread(conns, &task, &mut tally).map(|()| tally)));
+        threads.push(std::thread::spawn(move || {
+            let outcome = run_load_thread(conns, &task, &mut tally);
+            task.cpu_time.at_exit.get_or_init(|| task.cpu_time.seconds());
+            outcome.map(|()| tally)
+        }));
     }
     let window = (run_start + args.warmup(), run_start + args.warmup() + args.duration());
     let beside = disturbance.map(|disturbance| disturbance.start(window.0, window.1, stop.clone()));
-    let samples = supervise(args, run_start, &threads, &thread_ids, &answered);
+    let samples = supervise(args, run_start, &threads, &cpu_times, &answered);
     // If sampling has failed, for example because of a wrong pid, stop the load threads early.
     stop.store(samples.is_err(), Ordering::Relaxed);
     let mut total = Tally::new(window_start_ns, window_end_ns, by);
@@ -146,15 +165,13 @@ struct Sample {
 }
 
 impl Sample {
-    fn take(args: &Run, thread_ids: &[Arc<AtomicU32>]) -> Result<Sample, String> {
+    fn take(args: &Run, cpu_times: &[Arc<ThreadCpuTime>]) -> Result<Sample, String> {
         let pids = &args.server_pid;
         let server = match pids.is_empty() {
             true => None,
             false => Some((system::cpu_seconds(pids)?, system::resident_bytes(pids)?)),
         };
-        // Ignore a thread that has exited. Its own error is reported later.
-        let generator_cpu =
-            thread_ids.iter().filter_map(|id| system::thread_cpu_seconds(id.load(Ordering::Relaxed)).ok()).sum();
+        let generator_cpu = cpu_times.iter().map(|time| time.seconds()).sum();
         Ok(Sample { at: Instant::now(), server, generator_cpu })
     }
 }
@@ -164,7 +181,7 @@ fn supervise<T>(
     args: &Run,
     run_start: Instant,
     threads: &[JoinHandle<T>],
-    thread_ids: &[Arc<AtomicU32>],
+    cpu_times: &[Arc<ThreadCpuTime>],
     answered: &AtomicU64,
 ) -> Result<(Sample, Sample), String> {
     let wait_until = |when: Duration| {
@@ -183,13 +200,13 @@ fn supervise<T>(
         }
     };
     wait_until(args.warmup());
-    let first = Sample::take(args, thread_ids)?;
+    let first = Sample::take(args, cpu_times)?;
     wait_until(args.warmup() + args.duration());
-    Ok((first, Sample::take(args, thread_ids)?))
+    Ok((first, Sample::take(args, cpu_times)?))
 }
 
 fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Result<(), String> {
-    task.thread_id.store(system::thread_id(), Ordering::Relaxed);
+    task.cpu_time.id.store(system::thread_id(), Ordering::Relaxed);
     if let Some(cpu) = task.cpu {
         system::pin_to(cpu)?;
     }
