@@ -244,12 +244,9 @@ fn import(args: &ImportArgs) -> ExitCode {
 }
 
 fn bench(mut command: BenchCommand) -> ExitCode {
-    let args = &mut command.args;
-    // Fix the name of the benchmark's top znode now, so that the message for Ctrl-C can name it.
-    let root = args.root();
-    let interrupt_note =
-        format!("the znodes of this run stay: `ringkeeper shell -s {} rm -r {root}` deletes them", args.server());
-    args.root = Some(root);
+    let removal = |(servers, root)| format!("`ringkeeper shell -s {servers} rm -r {root}`");
+    let removals = Vec::from_iter(command.name_roots().into_iter().map(removal)).join(", then ");
+    let interrupt_note = format!("the znodes of this run stay: {removals} deletes them");
     exit_code_of(
         with_interrupt_note(&interrupt_note, || ringkeeper_bench::run_command(command))
             .map_err(|reason| format!("{reason} [RK1401]")),

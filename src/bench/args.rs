@@ -9,6 +9,7 @@ use ringkeeper_client::{Login, LoginArgs, Stores};
 use ringkeeper_wire::base::saved;
 
 use super::applications::ApplicationArgs;
+use super::compare::{CompareArgs, RoundsSource};
 use super::mix::spec::{RunDefaults, Spec};
 use super::mix::{clickhouse, keeper_bench};
 use super::system;
@@ -109,6 +110,9 @@ Examples, for a server on this machine with default settings:
   ringkeeper bench --rate 20000 --beside big-list      # tail latency with an interfering load
   RINGKEEPER_PASSWORD=secret ringkeeper bench --user bench      # each session logs in
 
+To compare servers or runs, use --against, --save and --baseline. To draw latency against load, use --sweep and --plot.
+`ringkeeper help bench` has examples, and explains the verdict.
+
 By default a server accepts 60 connections per address, so a run without --connections falls back to 50. More connections,
 and --beside connect-storm, need maxClientCnxns=0. For TLS, pass --trust-store and --key-store.
 
@@ -141,10 +145,10 @@ pub struct BenchArgs {
     /// Requests in flight per connection [default: 1]
     #[arg(long, short = 'k', value_name = "K")]
     pub outstanding: Option<usize>,
-    /// How long to measure, after the warm-up [default: 10s]
+    /// How long to measure, after the warm-up [default: 10s, or 1s for each round of a comparison or sweep]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub duration: Option<Duration>,
-    /// How long to run before measuring [default: 2s]
+    /// How long to run before measuring [default: 2s; in a comparison or sweep, until the speed is steady]
     #[arg(long, value_parser = parse_duration, value_name = "TIME")]
     pub warmup: Option<Duration>,
     /// Number of keys, which are the znodes that requests choose from
@@ -189,7 +193,7 @@ pub struct BenchArgs {
     /// Number of znodes to create for --measure load-znodes, or of watches to set for --measure watches
     #[arg(long, default_value_t = 1_000_000, value_name = "N")]
     pub count: u64,
-    /// Number of repetitions for --measure watchers; the median is reported
+    /// Number of rounds of a comparison, or of --measure watchers; --sweep has 3 for each step unless this is given
     #[arg(long, default_value_t = 21, value_name = "N")]
     pub rounds: usize,
     /// CPU of the built-in server, for `--measure generator`
@@ -210,20 +214,41 @@ pub struct BenchArgs {
 // The whole command line. New options go here, because a new field in the public `BenchArgs` would break its users.
 #[derive(Clone, Debug, clap::Args)]
 pub struct BenchCommand {
+    // It must come before `args`, which takes `--rounds` out of the parser's matches.
+    #[command(flatten)]
+    pub rounds_source: RoundsSource,
     #[command(flatten)]
     pub args: BenchArgs,
     #[command(flatten, next_help_heading = "Keys and requests")]
     pub keys: KeyArgs,
     #[command(flatten, next_help_heading = "Applications")]
     pub application: ApplicationArgs,
+    #[command(flatten, next_help_heading = "Comparisons and sweeps")]
+    pub compare: CompareArgs,
     #[command(flatten)]
     pub login: LoginArgs,
 }
 
+impl BenchCommand {
+    /// Fixes the names of the run's parent znodes, and returns the (servers, path) of each.
+    pub fn name_roots(&mut self) -> Vec<(String, String)> {
+        let mut roots = vec![(self.args.server().to_owned(), self.args.root())];
+        if let Some(servers) = &self.compare.against {
+            // Different names let the two sides be members of one ensemble.
+            let root = self.args.root.clone().unwrap_or_else(|| format!("{}b", roots[0].1));
+            roots[0].1.extend(self.args.root.is_none().then_some('a'));
+            self.compare.against_root = Some(root.clone());
+            roots.push((servers.clone(), root));
+        }
+        self.args.root = Some(roots[0].1.clone());
+        roots
+    }
+}
+
 impl From<BenchArgs> for BenchCommand {
     fn from(args: BenchArgs) -> BenchCommand {
-        let (keys, application, login) = Default::default();
-        BenchCommand { args, keys, application, login }
+        let (rounds_source, keys, application, compare, login) = Default::default();
+        BenchCommand { rounds_source, args, keys, application, compare, login }
     }
 }
 

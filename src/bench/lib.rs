@@ -20,6 +20,7 @@
 //! measure     one-shot measurements: idle sessions, watchers, a million znodes, first read
 //! watches     one-shot measurements of watches: many watchers, many watches
 //! handshakes  TLS handshakes per second
+//! compare     many short rounds: two sets of servers, a saved run, or a sweep of rates
 //! answers     the constant answers of a server without any state
 //! mirror      a built-in server with those answers, to measure the generator itself
 //! report      text and JSON
@@ -32,6 +33,7 @@ pub mod answers;
 mod applications;
 mod args;
 mod beside;
+pub mod compare;
 mod conn;
 mod endpoint;
 mod handshakes;
@@ -49,6 +51,7 @@ mod watches;
 pub mod wire;
 
 use ringkeeper_sys::errln;
+use serde_json::Value;
 
 use applications::ApplicationArgs;
 use args::Run;
@@ -70,14 +73,21 @@ pub fn run(args: BenchArgs) -> Result<(), String> {
 }
 
 /// Like [`run`], with all options of the command line.
-pub fn run_command(BenchCommand { mut args, keys, application, login }: BenchCommand) -> Result<(), String> {
+pub fn run_command(command: BenchCommand) -> Result<(), String> {
+    let BenchCommand { rounds_source, mut args, keys, application, compare, login } = command;
+    compare.choose_rounds(&mut args, rounds_source);
     // If the user has not given `--connections`, the run may fall back to fewer than the default.
     let may_use_fewer = args.connections.is_none();
     args.connections = args.connections.or(application.connections());
     let mix = args.mix()?;
     if let Some(spec) = &mix {
         // A keeper-bench workload brings defaults of its own, such as the number of connections.
+        let times = (args.warmup, args.duration);
         args.accept(&spec.terms);
+        if compare.uses_rounds() {
+            // Its times are meant for one long run, not for each round.
+            (args.warmup, args.duration) = times;
+        }
     }
     // Load the TLS key store and trust store.
     args.stores.open()?;
@@ -93,16 +103,14 @@ pub fn run_command(BenchCommand { mut args, keys, application, login }: BenchCom
         system::pin_to(*cpu)?;
     }
     let mut args = Run { args, login: login.read()? };
+    let load = Load { keys, application, mix };
     match args.measure {
+        None if compare.uses_rounds() => compare::run(args, &load, &compare, may_use_fewer),
         None => {
-            if may_use_fewer && args.connections() > FALLBACK_CONNECTIONS && !accepts_all_connections(&args)? {
-                errln!(
-                    "bench: the server's maxClientCnxns is too low for {} connections; using {FALLBACK_CONNECTIONS}",
-                    args.connections()
-                );
-                args.args.connections = Some(FALLBACK_CONNECTIONS);
+            if may_use_fewer {
+                fit_connections(std::slice::from_mut(&mut args))?;
             }
-            load_and_report(&args, &keys, &application, mix.as_ref())
+            load_and_report(&args, &load)
         }
         Some(Measure::IdleSessions) => measure::idle_sessions(&args),
         Some(Measure::Watchers) => watches::watchers(&args),
@@ -113,9 +121,28 @@ pub fn run_command(BenchCommand { mut args, keys, application, login }: BenchCom
         Some(Measure::Generator) => {
             let mirror = mirror::Mirror::start(Some(args.mirror_cpu), args.value_bytes, mirror::Fault::None)?;
             let args = BenchArgs { server: Some(mirror.address().to_string()), ..args.args };
-            load_and_report(&Run { args, login: None }, &keys, &application, mix.as_ref())
+            load_and_report(&Run { args, login: None }, &load)
         }
     }
+}
+
+/// Falls back to fewer connections in all `runs`, if the servers of any of them accept too few.
+fn fit_connections(runs: &mut [Run]) -> Result<(), String> {
+    let wanted = runs[0].connections();
+    for args in runs.iter().filter(|_| wanted > FALLBACK_CONNECTIONS) {
+        if !accepts_all_connections(args)? {
+            errln!(
+                "bench: the server's maxClientCnxns is too low for {wanted} connections; using {FALLBACK_CONNECTIONS}"
+            );
+            // By default a server does not tell its limit, so only a refusal reveals it.
+            args.progress(&format!(
+                "`ringkeeper status` may warn of this refusal for a minute; --connections {FALLBACK_CONNECTIONS} avoids it"
+            ));
+            runs.iter_mut().for_each(|run| run.args.connections = Some(FALLBACK_CONNECTIONS));
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the servers accept as many connections as the run needs. Tested before any znode is created.
@@ -132,39 +159,53 @@ fn accepts_all_connections(args: &Run) -> Result<bool, String> {
     Ok(fits)
 }
 
-fn load_and_report(args: &Run, keys: &KeyArgs, chosen: &ApplicationArgs, mix: Option<&Spec>) -> Result<(), String> {
+fn load_and_report(args: &Run, load: &Load) -> Result<(), String> {
     let root = args.root();
-    let mix = mix.map(|spec| Mix::new(spec, &root, args.connections())).transpose()?;
+    let mix = load.compile(args, &root)?;
     // If the root cannot be created, return without the cleanup: the znode may belong to someone else.
-    let session = (!keys.prepared).then(|| measure::create_root(args, &root)).transpose()?;
-    let outcome = match (chosen.application, mix) {
-        (Some(_), _) => applications::run(args, keys, chosen, &root, session),
-        (None, Some(mix)) => run_plan(args, keys, &root, Plan::Mix(mix), session),
-        (None, None) => run_plan(args, keys, &root, Plan::Templates(Templates::new(args, keys, &root)), session),
-    };
-    // Clean up even after a failure. Retry once, because the closed connections may still count towards the server's
-    // limit.
-    outcome.and(measure::clean_up(args, &root).or_else(|_| {
-        std::thread::sleep(CLOSE_DELAY);
-        measure::clean_up(args, &root)
-    }))
+    let session = (!load.keys.prepared).then(|| measure::create_root(args, &root)).transpose()?;
+    let outcome = load.measure(args, &root, mix, session).and_then(|report| {
+        report::print(args, &report);
+        match report["error_count"].as_u64() {
+            None | Some(0) => Ok(()),
+            Some(count) => Err(format!("{count} requests were answered with an error")),
+        }
+    });
+    // Clean up even after a failure.
+    outcome.and(measure::clean_up_after_load(args, &root))
 }
 
-fn run_plan(
-    args: &Run,
-    keys: &KeyArgs,
-    root: &str,
-    plan: Plan,
-    session: Option<session::Session>,
-) -> Result<(), String> {
-    if let Some(session) = session {
-        measure::prepare(session, args, keys, root, &plan)?;
+/// The options that select the requests, apart from those in `BenchArgs`.
+#[derive(Clone)]
+struct Load {
+    keys: KeyArgs,
+    application: ApplicationArgs,
+    mix: Option<Spec>,
+}
+
+impl Load {
+    fn compile(&self, args: &Run, root: &str) -> Result<Option<Mix>, String> {
+        self.mix.as_ref().map(|spec| Mix::new(spec, root, args.connections())).transpose()
     }
-    let outcome = load::run(args, keys, root, plan)?;
-    report::print_load(args, keys, &outcome);
-    match outcome.tally.error_count() {
-        0 => Ok(()),
-        count => Err(format!("{count} requests were answered with an error")),
+
+    /// Runs the load once, and returns its report. With a `session`, first creates the znodes below `root`.
+    fn measure(
+        &self,
+        args: &Run,
+        root: &str,
+        mix: Option<Mix>,
+        session: Option<session::Session>,
+    ) -> Result<Value, String> {
+        let keys = &self.keys;
+        let plan = match (self.application.application, mix) {
+            (Some(_), _) => return applications::run(args, keys, &self.application, root, session),
+            (None, Some(mix)) => Plan::Mix(mix),
+            (None, None) => Plan::Templates(Templates::new(args, keys, root)),
+        };
+        if let Some(session) = session {
+            measure::prepare(session, args, keys, root, &plan)?;
+        }
+        Ok(report::load_json(args, keys, &load::run(args, keys, root, plan)?))
     }
 }
 

@@ -238,7 +238,7 @@ fn run_load_thread(mut conns: Vec<Conn>, task: &Task, tally: &mut Tally) -> Resu
             break;
         }
         if let Some(open_loop) = &mut open_loop {
-            open_loop.issue_due(now, &mut conns, task, &mut rng, poll.registry())?;
+            open_loop.issue_due(now, &mut conns, task, &mut rng, poll.registry(), tally)?;
         }
         let timeout =
             open_loop.as_ref().map_or(Duration::from_millis(100), |open_loop| open_loop.poll_timeout(clock()));
@@ -342,6 +342,8 @@ fn drain(
 struct OpenLoop {
     interval_ns: f64,
     next_due: f64,
+    /// Whether the last `issue_due` used up the slots. Later requests then wait for the server, not for the generator.
+    was_full: bool,
     /// The free request slots, oldest first. Each entry is the index of a connection that can send one more request.
     free_slots: VecDeque<u32>,
     /// The connections with bytes to flush. `is_dirty` marks the same connections by index.
@@ -353,7 +355,14 @@ impl OpenLoop {
     fn new(interval_ns: f64, task: &Task, conns: usize) -> Self {
         let free_slots = (0..task.outstanding).flat_map(|_| 0..conns as u32).collect();
         let dirty = Vec::with_capacity(conns);
-        OpenLoop { interval_ns, next_due: task.first_due, free_slots, dirty, is_dirty: vec![false; conns] }
+        OpenLoop {
+            interval_ns,
+            next_due: task.first_due,
+            was_full: false,
+            free_slots,
+            dirty,
+            is_dirty: vec![false; conns],
+        }
     }
 
     /// Sends the requests that are due, while slots are free.
@@ -364,15 +373,20 @@ impl OpenLoop {
         task: &Task,
         rng: &mut SplitMix64,
         registry: &mio::Registry,
+        tally: &mut Tally,
     ) -> Result<(), String> {
         while self.next_due <= now as f64 {
             let Some(number) = self.free_slots.pop_front() else { break };
             conns[number as usize].issue(&task.plan, rng, self.next_due as u64);
+            if !self.was_full {
+                tally.delayed(self.next_due as u64, now.saturating_sub(self.next_due as u64));
+            }
             self.next_due += self.interval_ns;
             if !std::mem::replace(&mut self.is_dirty[number as usize], true) {
                 self.dirty.push(number);
             }
         }
+        self.was_full = self.free_slots.is_empty();
         for number in self.dirty.drain(..) {
             self.is_dirty[number as usize] = false;
             conns[number as usize].flush(registry, now)?;

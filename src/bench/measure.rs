@@ -65,6 +65,14 @@ pub fn clean_up(args: &Run, root: &str) -> Result<(), String> {
     session.close()
 }
 
+/// Like `clean_up`, with one retry, because the load's closed connections may still count towards the server's limit.
+pub fn clean_up_after_load(args: &Run, root: &str) -> Result<(), String> {
+    clean_up(args, root).or_else(|_| {
+        std::thread::sleep(super::CLOSE_DELAY);
+        clean_up(args, root)
+    })
+}
+
 pub fn create_all(session: &mut Session, count: u64, path: impl Fn(u64) -> String, data: &[u8]) -> Result<(), String> {
     session.pipeline(
         count,

@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use ringkeeper_sys::{out, outln};
 
+use super::compare::rounds::GENERATOR_LIMIT;
 use super::load::Outcome;
 use super::{BenchArgs, KeyArgs, wire};
 
@@ -23,7 +24,7 @@ pub fn latency_json(latency: &Histogram<u64>, count: u64, seconds: f64) -> Value
     value
 }
 
-fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
+pub fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
     let tally = &outcome.tally;
     let count: u64 = tally.count.iter().sum();
     let per_s = count as f64 / outcome.seconds;
@@ -56,6 +57,9 @@ fn load_json(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) -> Value {
         "unsent": tally.unsent,
         "generator_cpu": outcome.generator_cpu,
     });
+    if args.rate.is_some() && count > 0 {
+        value["generator_delay_us"] = (tally.send_delay_ns as f64 / 1e3 / count as f64).into();
+    }
     if let Some(beside) = &outcome.beside {
         value["beside"] = json!({
             "what": beside.what,
@@ -92,20 +96,22 @@ fn print_cpu(args: &BenchArgs, value: &Value) {
         );
     }
     outln!("  generator {:.0} % of a CPU", number("generator_cpu") * 100.0);
-    if number("generator_cpu") > 0.95 * args.threads as f64 {
+    if number("generator_cpu") > GENERATOR_LIMIT * args.threads as f64 {
         outln!("  the generator was busy all the time: the server may be faster than this");
     }
 }
 
-pub fn print_application(args: &BenchArgs, (name, scale): (&str, usize), mut value: Value) {
-    value["application"] = name.into();
-    value["scale"] = scale.into();
-    value["server"] = args.server().into();
-    value["connections"] = args.connections().into();
-    if args.output.json {
-        outln!("{value}");
-        return;
+/// Prints the report of a workload or an application.
+pub fn print(args: &BenchArgs, value: &Value) {
+    match value["application"].as_str() {
+        _ if args.output.json => outln!("{value}"),
+        Some(name) => print_application(args, name, value),
+        None => print_load(args, value),
     }
+}
+
+fn print_application(args: &BenchArgs, name: &str, value: &Value) {
+    let scale = &value["scale"];
     let number = |name: &str| value[name].as_f64().unwrap_or_default();
     outln!("{name} x {scale} on {}: {} connections, {:.1} s", args.server(), args.connections(), number("seconds"));
     outln!(
@@ -114,15 +120,10 @@ pub fn print_application(args: &BenchArgs, (name, scale): (&str, usize), mut val
         number("received_bytes_per_op")
     );
     print_latency("all", &value["all"]);
-    print_cpu(args, &value);
+    print_cpu(args, value);
 }
 
-pub fn print_load(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) {
-    let value = load_json(args, keys, outcome);
-    if args.output.json {
-        outln!("{value}");
-        return;
-    }
+fn print_load(args: &BenchArgs, value: &Value) {
     let number = |name: &str| value[name].as_f64().unwrap_or_default();
     outln!(
         "{} on {}: {} connections x {} outstanding, {:.1} s",
@@ -130,30 +131,30 @@ pub fn print_load(args: &BenchArgs, keys: &KeyArgs, outcome: &Outcome) {
         args.server(),
         args.connections(),
         args.outstanding(),
-        outcome.seconds
+        number("seconds")
     );
     outln!("  {:>12.0} operations/s", number("ops_per_s"));
     for name in ["reads", "writes", "all"] {
         let part = &value[name];
         // With only reads or only writes, "all" would repeat that line.
-        let one_sided = outcome.tally.count.contains(&0);
+        let one_sided = value["reads"]["count"] == 0 || value["writes"]["count"] == 0;
         if part["count"].as_u64() == Some(0) || (name == "all" && one_sided) {
             continue;
         }
         print_latency(name, part);
     }
-    print_cpu(args, &value);
-    if let Some(beside) = &outcome.beside {
+    print_cpu(args, value);
+    if let Some(beside) = value.get("beside") {
         outln!(
             "  beside  {}, {} times, the slowest {}, {:.0} % of a CPU",
-            beside.what,
-            beside.times,
-            human_micros(beside.slowest.as_secs_f64() * 1e6),
-            beside.cpu * 100.0
+            beside["what"].as_str().unwrap_or_default(),
+            beside["times"],
+            human_micros(beside["slowest_ms"].as_f64().unwrap_or_default() * 1e3),
+            beside["cpu"].as_f64().unwrap_or_default() * 100.0
         );
     }
-    if outcome.tally.unsent > 0 {
-        outln!("  the server did not keep up: {} requests were due and could not be sent", outcome.tally.unsent);
+    if value["unsent"] != 0 {
+        outln!("  the server did not keep up: {} requests were due and could not be sent", value["unsent"]);
     }
     for (name, count) in value["errors"].as_object().into_iter().flatten() {
         outln!("  error   {name}: {count}");
@@ -176,7 +177,7 @@ pub fn print_measure(args: &BenchArgs, value: Value) {
 }
 
 /// Formats microseconds as us, ms or s, depending on their size.
-fn human_micros(micros: f64) -> String {
+pub fn human_micros(micros: f64) -> String {
     match micros {
         m if m < 1e3 => format!("{m:.0} us"),
         m if m < 1e6 => format!("{:.2} ms", m / 1e3),

@@ -39,6 +39,8 @@ pub struct Tally {
     pub errors: BTreeMap<i32, u64>,
     /// Open loop: requests that were due in the window but could not even be sent in it.
     pub unsent: u64,
+    /// Open loop: the total time by which the generator itself has delayed the requests of the window.
+    pub send_delay_ns: u64,
     /// The replies that are not in the histogram yet, as (start time, count). Requests that are sent together and
     /// answered together have the same latency. They are counted here and recorded with one call, which saves CPU.
     unrecorded: [(u64, u64); 2],
@@ -55,6 +57,7 @@ impl Tally {
             total: 0,
             errors: BTreeMap::new(),
             unsent: 0,
+            send_delay_ns: 0,
             unrecorded: [(0, 0); 2],
         }
     }
@@ -98,6 +101,14 @@ impl Tally {
         self.latency[kind as usize].saturating_record(self.window_end_ns.saturating_sub(start));
     }
 
+    /// Records that the generator has delayed a request that was due at `due`.
+    #[inline]
+    pub fn delayed(&mut self, due: u64, delay_ns: u64) {
+        if due >= self.window_start_ns {
+            self.send_delay_ns += delay_ns;
+        }
+    }
+
     #[cold]
     pub fn error(&mut self, code: i32) {
         *self.errors.entry(code).or_default() += 1;
@@ -110,6 +121,7 @@ impl Tally {
         }
         self.total += other.total;
         self.unsent += other.unsent;
+        self.send_delay_ns += other.send_delay_ns;
         for (code, count) in &other.errors {
             *self.errors.entry(*code).or_default() += count;
         }

@@ -15,9 +15,9 @@ pub struct Cleanup {
 }
 
 impl Cleanup {
-    pub fn new(root: &str, scale: usize, max_in_flight: Option<usize>) -> Cleanup {
+    pub fn new(root: &str, scale: usize, max_in_flight: usize) -> Cleanup {
         let parents = (0..200 * scale).map(|job| format!("{root}/job-{job:06}")).collect();
-        Cleanup { parents, max_in_flight: max_in_flight.unwrap_or(10), deletes_sent: 0 }
+        Cleanup { parents, max_in_flight, deletes_sent: 0 }
     }
 
     fn znode_count(&self) -> usize {

@@ -20,9 +20,9 @@ pub struct Lookups {
 }
 
 impl Lookups {
-    pub fn new(root: &str, scale: usize, max_in_flight: Option<usize>) -> Lookups {
+    pub fn new(root: &str, scale: usize, max_in_flight: usize) -> Lookups {
         let parents = (0..500 * scale).map(|topic| format!("{root}/topic-{topic:06}")).collect();
-        Lookups { parents, max_in_flight: max_in_flight.unwrap_or(4), rng: SplitMix64(2) }
+        Lookups { parents, max_in_flight, rng: SplitMix64(2) }
     }
 
     fn path(&self, number: usize) -> String {

@@ -17,7 +17,7 @@ use clients::{Clients, Reply};
 use ringkeeper_wire::base::SplitMix64;
 
 use crate::session::Session;
-use crate::{KeyArgs, Run, measure, report, system};
+use crate::{BenchArgs, KeyArgs, Run, measure, system};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Application {
@@ -54,8 +54,20 @@ pub struct ApplicationArgs {
 }
 
 impl ApplicationArgs {
-    fn scale(&self) -> usize {
+    pub fn scale(&self) -> usize {
         self.scale.unwrap_or(1).into()
+    }
+
+    /// The number of requests that each client keeps in flight. `None` if the application's clients do not pipeline.
+    pub fn outstanding(&self, args: &BenchArgs) -> Option<usize> {
+        let default = match self.application? {
+            Application::Tables => 16,
+            Application::Watches => 200,
+            Application::Cleanup => 10,
+            Application::Lookups => 4,
+            Application::Discovery | Application::Lock => return None,
+        };
+        Some(args.outstanding.unwrap_or(default))
     }
 
     /// The application's default number of connections.
@@ -91,7 +103,7 @@ trait Behaviour {
     fn on_event(&mut self, _clients: &mut Clients, _client: usize) {}
 }
 
-/// Runs the chosen application and prints the result. `session` is used to create the application's znodes. It is
+/// Runs the chosen application and returns its report. `session` is used to create the application's znodes. It is
 /// `None` with `--prepared`, which reuses the znodes of an earlier run.
 pub fn run(
     args: &Run,
@@ -99,11 +111,11 @@ pub fn run(
     chosen: &ApplicationArgs,
     root: &str,
     session: Option<Session>,
-) -> Result<(), String> {
+) -> Result<serde_json::Value, String> {
     let (application, scale) = (chosen.application.expect("the caller has looked"), chosen.scale());
     args.cpus()?.first().map(|cpu| system::pin_to(*cpu)).transpose()?;
-    let (count, outstanding) = (args.connections(), args.outstanding);
-    let results = match application {
+    let (count, outstanding) = (args.connections(), chosen.outstanding(args).unwrap_or(1));
+    let mut report = match application {
         Application::Tables => {
             prepare_and_run(args, keys, session, tables::Tables::new(root, scale, count, outstanding))
         }
@@ -116,8 +128,11 @@ pub fn run(
         Application::Lookups => prepare_and_run(args, keys, session, lookups::Lookups::new(root, scale, outstanding)),
     }?;
     let name = application.to_possible_value().expect("none is hidden");
-    report::print_application(args, (name.get_name(), scale), results);
-    Ok(())
+    report["application"] = name.get_name().into();
+    report["scale"] = scale.into();
+    report["server"] = args.server().into();
+    report["connections"] = args.connections().into();
+    Ok(report)
 }
 
 /// Creates the application's znodes, runs its load, and returns the results.

@@ -27,10 +27,10 @@ pub struct Tables {
 }
 
 impl Tables {
-    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: Option<usize>) -> Tables {
+    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Tables {
         Tables {
             parents: (0..200 * scale).map(|table| format!("{root}/{table:036}-shard-01-replica-01-parts")).collect(),
-            max_in_flight: max_in_flight.unwrap_or(16),
+            max_in_flight,
             created_parts: vec![VecDeque::new(); clients],
             // A random seed avoids name collisions with parts that an earlier run with `--keep` has left.
             rng: SplitMix64(RandomState::new().hash_one(0)),

@@ -21,9 +21,9 @@ pub struct Watches {
 }
 
 impl Watches {
-    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: Option<usize>) -> Watches {
+    pub fn new(root: &str, scale: usize, clients: usize, max_in_flight: usize) -> Watches {
         let paths = (0..400 * scale).map(|number| format!("{root}/Server_{:016x}_8098", scrambled(number))).collect();
-        Watches { paths, max_in_flight: max_in_flight.unwrap_or(200), progress: vec![(0, 0); clients], replies: 0 }
+        Watches { paths, max_in_flight, progress: vec![(0, 0); clients], replies: 0 }
     }
 
     fn read_and_watch_next(&mut self, clients: &mut Clients, client: usize, count: usize) {

@@ -1,0 +1,124 @@
+//! The options of `ringkeeper bench` that measure in rounds.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Command};
+
+use crate::applications::Application;
+use crate::{BenchArgs, Load, Run};
+
+const ROUND_DURATION: Duration = Duration::from_secs(1);
+/// A sweep has many steps and gives no verdict, so each step gets few rounds.
+const SWEEP_ROUNDS: usize = 3;
+const NOISE_PERCENT: f64 = 5.0;
+/// The rounds of one run do not show how much the machine changes between two runs.
+const BASELINE_NOISE_PERCENT: f64 = 10.0;
+
+#[derive(Clone, Debug, Default, clap::Args)]
+#[command(group = clap::ArgGroup::new("in_rounds")
+    .args(["against", "save", "baseline", "sweep"])
+    .multiple(true)
+    .conflicts_with_all(["measure", "server_pid"]))]
+#[command(group = clap::ArgGroup::new("reference").args(["against", "baseline"]))]
+pub struct CompareArgs {
+    /// Run the load on these servers too, in alternating rounds, and say whether --server is better or worse
+    #[arg(long, value_name = "HOST:PORT")]
+    pub against: Option<String>,
+    /// Measure --server in rounds, and write them to this file for a later --baseline
+    #[arg(long, value_name = "FILE")]
+    pub save: Option<PathBuf>,
+    /// Say whether --server is better or worse than in this file of --save; the load must be the same
+    #[arg(long, value_name = "FILE")]
+    pub baseline: Option<PathBuf>,
+    /// Count a difference up to this size as noise, and twice as much for p99 [default: 5, or 10 with --baseline]
+    #[arg(long, requires = "reference", value_parser = parse_percent, value_name = "PERCENT")]
+    #[arg(conflicts_with_all = ["sweep", "measure", "server_pid"])]
+    pub noise: Option<f64>,
+    /// Find the highest rate, then raise the rate towards it in steps, and print the latency at each step
+    #[arg(long, conflicts_with_all = ["save", "baseline", "rate", "application"])]
+    pub sweep: bool,
+    /// Draw the latencies of --sweep into this SVG file
+    #[arg(long, requires = "sweep", conflicts_with_all = ["save", "baseline", "measure"], value_name = "FILE")]
+    pub plot: Option<PathBuf>,
+    /// The parent znode on the servers of `--against`, if it differs from `--root`.
+    #[arg(skip)]
+    pub against_root: Option<String>,
+}
+
+fn parse_percent(text: &str) -> Result<f64, &'static str> {
+    let percent = text.trim_end_matches('%').parse().ok();
+    percent.filter(|it| (0.0..=100.0).contains(it)).ok_or("expected a number from 0 to 100")
+}
+
+impl CompareArgs {
+    pub fn uses_rounds(&self) -> bool {
+        self.against.is_some() || self.save.is_some() || self.baseline.is_some() || self.sweep || self.plot.is_some()
+    }
+
+    pub(super) fn check(&self, args: &BenchArgs, load: &Load) -> Result<(), String> {
+        // clap waives a requirement if another flag conflicts with the required one.
+        if self.plot.is_some() && !self.sweep {
+            return Err("--plot needs --sweep".into());
+        }
+        if !self.sweep && args.rounds < 2 {
+            return Err("--rounds must be at least 2, because one round does not show the noise".into());
+        }
+        if load.keys.prepared && (load.application.application == Some(Application::Cleanup) || args.beside.is_some()) {
+            return Err("this load needs new znodes for each round; leave out --prepared".into());
+        }
+        Ok(())
+    }
+
+    /// Applies a sweep's own default of `--rounds`.
+    pub(crate) fn choose_rounds(&self, args: &mut BenchArgs, source: RoundsSource) {
+        if self.sweep && !source.is_given {
+            args.rounds = SWEEP_ROUNDS;
+        }
+    }
+
+    pub(super) fn round_duration(&self, args: &BenchArgs) -> Duration {
+        args.duration.unwrap_or(ROUND_DURATION)
+    }
+
+    /// The noise threshold, as a fraction.
+    pub(super) fn noise(&self) -> f64 {
+        self.noise.unwrap_or(if self.baseline.is_some() { BASELINE_NOISE_PERCENT } else { NOISE_PERCENT }) / 100.0
+    }
+
+    /// The arguments for `--server`, followed by those for `--against`.
+    pub(super) fn runs(&self, args: Run) -> Vec<Run> {
+        let other = self.against.clone().map(|server| {
+            let root = self.against_root.clone().or(args.root.clone());
+            Run { args: BenchArgs { server: Some(server), root, ..args.args.clone() }, login: args.login.clone() }
+        });
+        [args].into_iter().chain(other).collect()
+    }
+}
+
+/// Whether the user has given `--rounds`. The released field `BenchArgs::rounds` has a default, so it cannot tell.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RoundsSource {
+    is_given: bool,
+}
+
+impl clap::FromArgMatches for RoundsSource {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(RoundsSource { is_given: matches.value_source("rounds") == Some(ValueSource::CommandLine) })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| self.is_given |= new.is_given)
+    }
+}
+
+impl clap::Args for RoundsSource {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}

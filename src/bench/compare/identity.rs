@@ -1,0 +1,96 @@
+//! Describes a load by the options that shape it, so that a baseline of another load can be refused.
+//!
+//! The servers, TLS, the login, `--cpu` and the warm-up are left out, because a user may want to compare them.
+
+use clap::ValueEnum;
+use ringkeeper_wire::base::SplitMix64;
+use serde_json::{Map, Value, json};
+
+use crate::applications::Application;
+use crate::mix::Mix;
+use crate::mix::spec::Spec;
+use crate::{BenchArgs, Load, Workload};
+
+/// The values by the names of their flags. An option that is off, or has no effect on the load, has no entry. A new
+/// option therefore leaves older baselines valid.
+pub type Identity = Map<String, Value>;
+
+pub fn of(args: &BenchArgs, load: &Load) -> Result<Identity, String> {
+    let (keys, application) = (&load.keys, load.application.application);
+    let has_keys = application.is_none() && load.mix.is_none();
+    let file = load.mix.as_ref().filter(|_| args.keeper_bench.is_some());
+    let outstanding = if application.is_some() { load.application.outstanding(args) } else { Some(args.outstanding()) };
+    let Value::Object(mut identity) = json!({
+        "workload": (application.is_none() && file.is_none()).then(|| name(args.workload)),
+        "keeper-bench": file.map(checksum).transpose()?,
+        "application": application.map(name),
+        "scale": application.map(|_| load.application.scale()),
+        "connections": args.connections(),
+        "outstanding": outstanding,
+        "threads": args.threads,
+        "duration": (application != Some(Application::Cleanup)).then(|| format!("{}ms", args.duration().as_millis())),
+        "rate": args.rate,
+        "keys": has_keys.then_some(args.keys),
+        "value-bytes": has_keys.then_some(args.value_bytes),
+        "read-ratio": (has_keys && args.workload == Workload::Mixed).then_some(args.read_ratio),
+        "children": (has_keys && args.workload == Workload::List).then_some(args.children),
+        "zipfian": keys.zipfian.then_some(true),
+        "linearizable": keys.linearizable.then_some(true),
+        "extension": keys.extension.map(name),
+        "beside": args.beside.map(name),
+    }) else {
+        unreachable!("the literal is an object")
+    };
+    identity.retain(|_, value| !value.is_null());
+    Ok(identity)
+}
+
+fn name(value: impl ValueEnum) -> String {
+    value.to_possible_value().expect("no value is hidden").get_name().into()
+}
+
+/// A checksum of a mix's znodes and first requests. Unlike one of its file, it ignores comments and server addresses.
+fn checksum(spec: &Spec) -> Result<String, String> {
+    const REQUESTS: i32 = 10_000;
+    const BYTES_MAX: usize = 64 << 20;
+    let (mix, mut sum) = (Mix::new(spec, "/bench", 1)?, crc32fast::Hasher::new());
+    for znode in &mix.znodes {
+        sum.update(znode.path.as_bytes());
+        sum.update(&znode.data);
+    }
+    let (mut rng, mut state, mut requests) = (SplitMix64(1), mix.new_conn_state(0), Vec::new());
+    for xid in 0..REQUESTS {
+        if requests.len() < BYTES_MAX {
+            mix.next(&mut rng, &mut state, xid, &mut requests);
+        }
+    }
+    sum.update(&requests);
+    Ok(format!("a mix with checksum {:08x}", sum.finalize()))
+}
+
+/// A phrase for each option that differs.
+pub fn differences(then: &Identity, now: &Identity) -> Vec<String> {
+    let show = |value: Option<&Value>| match value {
+        None | Some(Value::Null) => "not used".to_owned(),
+        Some(Value::Bool(true)) => "used".to_owned(),
+        Some(Value::String(text)) => text.clone(),
+        // Tools such as jq rewrite 10.0 as 10.
+        Some(other) => other.as_f64().map_or_else(|| other.to_string(), |number| number.to_string()),
+    };
+    let flags = then.keys().chain(now.keys().filter(|flag| !then.contains_key(*flag)));
+    let shown = flags.map(|flag| (flag, show(then.get(flag)), show(now.get(flag))));
+    shown
+        .filter(|(_, then, now)| then != now)
+        .map(|(flag, then, now)| format!("--{flag} was {then}, and is now {now}"))
+        .collect()
+}
+
+/// The load in a few words, for a heading.
+pub fn title(args: &BenchArgs, load: &Load) -> String {
+    let (connections, outstanding) = (args.connections(), args.outstanding());
+    let title = match load.application.application {
+        Some(application) => format!("{} x {}: {connections} connections", name(application), load.application.scale()),
+        None => format!("{}: {connections} connections x {outstanding} outstanding", args.workload_name()),
+    };
+    title + &args.rate.map(|rate| format!(", {rate}/s")).unwrap_or_default()
+}

@@ -1,0 +1,88 @@
+//! A *side* is the servers of `--server`, or those of `--against`. It owns its znodes, and runs one round at a time.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::applications::Application;
+use crate::{CLOSE_DELAY, KeyArgs, Load, Run, Workload, measure};
+
+/// The unmeasured start of each round, in which the new connections fill their pipelines.
+const LEAD_IN: Duration = Duration::from_millis(200);
+
+pub struct Side<'a> {
+    pub args: Run,
+    pub load: &'a Load,
+    root: String,
+    /// Whether this run has created `root`. Any other znode of that name belongs to someone else.
+    owns_root: bool,
+}
+
+impl<'a> Side<'a> {
+    pub fn new(args: Run, load: &'a Load) -> Side<'a> {
+        Side { root: args.root(), args, load, owns_root: false }
+    }
+
+    pub fn name(&self) -> &str {
+        self.args.server()
+    }
+
+    /// Creates the znodes and tries the load, so that a mistake shows before the other side's long warm-up.
+    pub fn prepare(&mut self) -> Result<(), String> {
+        self.args.progress(&format!("preparing {}", self.name()));
+        self.run_round(Duration::from_millis(10), self.args.rate).map(drop)
+    }
+
+    /// About how long a round takes, with its pause and lead-in.
+    pub fn round_time(&self) -> Duration {
+        CLOSE_DELAY + self.lead_in() + self.args.duration()
+    }
+
+    fn lead_in(&self) -> Duration {
+        self.args.warmup().min(LEAD_IN)
+    }
+
+    /// Returns the report that `--json` prints for a single run. Without a `rate`, the loop is closed.
+    pub fn run_round(&mut self, duration: Duration, rate: Option<f64>) -> Result<Value, String> {
+        self.try_round(duration, rate).map_err(|why| format!("{}: {why}", self.name()))
+    }
+
+    fn try_round(&mut self, duration: Duration, rate: Option<f64>) -> Result<Value, String> {
+        let mut args = self.args.clone();
+        (args.args.duration, args.args.warmup, args.args.rate) = (Some(duration), Some(self.lead_in()), rate);
+        args.args.output.quiet = true;
+        // The last round's connections must no longer count towards `maxClientCnxns`. Every round waits, so that
+        // none has an advantage.
+        std::thread::sleep(CLOSE_DELAY);
+        if self.owns_root && self.needs_new_znodes() {
+            args.args.keep = false;
+            measure::clean_up(&args, &self.root)?;
+            self.owns_root = false;
+        }
+        let prepared = self.owns_root || self.load.keys.prepared;
+        let session = (!prepared).then(|| measure::create_root(&args, &self.root)).transpose()?;
+        self.owns_root |= !prepared;
+        let load = Load { keys: KeyArgs { prepared, ..self.load.keys.clone() }, ..self.load.clone() };
+        let report = load.measure(&args, &self.root, load.compile(&args, &self.root)?, session)?;
+        match report["errors"].as_object().and_then(|errors| errors.iter().next()) {
+            Some((name, count)) => Err(format!("{count} requests were answered with the error {name}")),
+            None => Ok(report),
+        }
+    }
+
+    /// Whether a round changes the znodes so much that the next round would fail, or would measure a larger tree.
+    fn needs_new_znodes(&self) -> bool {
+        self.load.mix.is_some()
+            || self.args.workload == Workload::Create
+            || self.args.beside.is_some()
+            || self.load.application.application == Some(Application::Cleanup)
+    }
+
+    /// Deletes the znodes, as a single run does.
+    pub fn clean_up(&mut self) -> Result<(), String> {
+        if !self.owns_root && !self.load.keys.prepared {
+            return Ok(());
+        }
+        measure::clean_up_after_load(&self.args, &self.root).map_err(|why| format!("{}: {why}", self.name()))
+    }
+}
