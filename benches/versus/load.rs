@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use ringkeeper_bench::compare::rounds::{alternating, median};
 use serde_json::Value;
 
 use crate::generator::{self, Round};
@@ -37,13 +38,6 @@ pub struct Figures {
 pub struct LoadResult {
     pub title: String,
     pub figures: Vec<Figures>,
-}
-
-/// The middle value, or the mean of the two middle ones.
-pub fn median(values: &mut [f64]) -> f64 {
-    values.sort_by(f64::total_cmp);
-    let half = values.len() / 2;
-    if values.len() % 2 == 1 { values[half] } else { (values[half - 1] + values[half]) / 2.0 }
 }
 
 pub fn number(report: &Value, name: &str) -> Result<f64, String> {
@@ -93,13 +87,12 @@ pub fn alternate(
     measure: impl Fn(&Party) -> Result<Value, String>,
 ) -> Result<Vec<Vec<Round>>, String> {
     let mut rounds: Vec<Vec<Round>> = parties.iter().map(|_| Vec::new()).collect();
-    for turn in 1..=options.rounds() {
-        for (party, rounds) in parties.iter_mut().zip(&mut rounds) {
-            let what = format!("{title} round {turn} {party}");
-            let round = party.alone(|party| generator::undisturbed(options, party, &what, &measure))?;
-            eprintln!("versus: {what}: {:.0}/s", number(&round.report, rate)?);
-            rounds.push(round);
-        }
+    for (turn, at) in alternating(options.rounds(), parties.len()) {
+        let party = &mut parties[at];
+        let what = format!("{title} round {turn} {party}");
+        let round = party.alone(|party| generator::undisturbed(options, party, &what, &measure))?;
+        eprintln!("versus: {what}: {:.0}/s", number(&round.report, rate)?);
+        rounds[at].push(round);
     }
     Ok(rounds)
 }

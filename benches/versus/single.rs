@@ -5,8 +5,10 @@
 
 use std::fs;
 
+use ringkeeper_bench::compare::rounds::median;
+
 use crate::generator;
-use crate::load::{IDLE, median, number, warm_parties};
+use crate::load::{IDLE, number, warm_parties};
 use crate::machine;
 use crate::options::{Kind, Options};
 use crate::party::Party;

@@ -2,14 +2,13 @@
 //!
 //! The *floor* (`benches/floor`) is a minimal server that shows the cost of the kernel and the disk alone.
 
+use ringkeeper_bench::compare::rounds::GENERATOR_LIMIT;
+
 use crate::load::{Figures, LoadResult};
 use crate::options::Kind;
 use crate::single::Single;
 use crate::tails::Tail;
 use crate::tls::{Rate, TlsRow};
-
-/// A load generator that uses more than this fraction of a CPU may have been the bottleneck.
-const GENERATOR_LIMIT: f64 = 0.95;
 
 pub fn rate(value: f64) -> String {
     match value {

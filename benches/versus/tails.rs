@@ -4,8 +4,10 @@
 //! loop, so a stall counts against every request that was due during it. The load runs first alone, and then with each
 //! disturbance. The ratio between those results matters as much as the latency itself.
 
+use ringkeeper_bench::compare::rounds::median;
+
 use crate::generator;
-use crate::load::{median, number};
+use crate::load::number;
 use crate::options::{Kind, Load, Options};
 use crate::party::Party;
 use crate::server::Manner;

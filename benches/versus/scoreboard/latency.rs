@@ -3,9 +3,11 @@
 //! A closed loop first finds each ensemble's maximum rate. An open loop then sends at fixed rates, from nearly idle to
 //! nearly that maximum. A rate is *held* if the ensemble keeps up with it. A *party* is one of the two ensembles.
 
+use ringkeeper_bench::compare::plot::{self, Curve, Point};
+use ringkeeper_bench::compare::steps::{self, P50, P99};
+
 use super::apache::{self, Jit};
 use super::members::{APACHE, Members, OURS};
-use super::plot::{self, Curve, Point};
 use super::rounds::{self, Failures, Pace, RATE, Series};
 use super::{cell, titles, yes_or_no};
 use crate::options::{Kind, Options};
@@ -19,31 +21,17 @@ const IDLE_ROUNDS: usize = 5;
 const IDLE_SECONDS: u64 = 30;
 /// The rates for Apache and for ringkeeper, as fractions of each one's maximum. ringkeeper also runs at Apache's rates.
 const SHARES: [[f64; 4]; 2] = [[0.25, 0.5, 0.75, 0.95], [0.25, 0.5, 0.8, 0.95]];
-/// A rate is not held if more than this fraction of the requests could not be sent.
-const UNSENT_MAX: f64 = 0.01;
-/// A rate is not held if the median latency exceeds this limit.
-const MEDIAN_MAX_US: f64 = 100_000.0;
-
-const P99: [&str; 2] = ["/reads/p99_us", "/writes/p99_us"];
-const P50: [&str; 2] = ["/reads/p50_us", "/writes/p50_us"];
 
 /// One load on one server.
 struct Step {
     rate: f64,
     party: usize,
-    pace: Pace,
     series: Series,
 }
 
 impl Step {
-    fn is_held(&self) -> Option<bool> {
-        let due = self.rate * self.pace.seconds as f64;
-        Some(self.series.median("/unsent")? <= UNSENT_MAX * due && self.series.median("/all/p50_us")? <= MEDIAN_MAX_US)
-    }
-
     fn point(&self) -> Option<Point> {
-        let both = |[reads, writes]: [&str; 2]| Some([self.series.median(reads)?, self.series.median(writes)?]);
-        Some(Point { rate: self.rate, held: self.is_held()?, p50_us: both(P50)?, p99_us: both(P99)? })
+        steps::point(&self.series.reports, self.rate)
     }
 }
 
@@ -61,10 +49,11 @@ pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), Strin
     let saturation = |party: usize| pairs[1][party].median(RATE).ok_or("no round has found the saturation");
     let idle_pace = Pace::new(options, IDLE_ROUNDS, IDLE_SECONDS);
     let mut steps = Vec::new();
-    for (rate, parties) in loads([saturation(APACHE)?, saturation(OURS)?]) {
-        for party in parties {
-            let series = Series::new(&table::rate(rate), *party, format!("{keys} -c 128 -k 16 --rate {rate}"));
-            steps.push(Step { rate, party: *party, pace: if rate == IDLE { idle_pace } else { pace }, series });
+    let limits = [(saturation(APACHE)?, &SHARES[APACHE][..]), (saturation(OURS)?, &SHARES[OURS])];
+    for (rate, first_party) in steps::rates(IDLE, &limits) {
+        for party in first_party..=OURS {
+            let series = Series::new(&table::rate(rate), party, format!("{keys} -c 128 -k 16 --rate {rate}"));
+            steps.push(Step { rate, party, series });
         }
     }
     let (idle, busy) = steps.split_at_mut(2);
@@ -94,23 +83,6 @@ pub fn print(members: &mut Members, failures: &mut Failures) -> Result<(), Strin
     std::fs::write(path, plot::svg(&title, &curves)?).map_err(|e| format!("{}: {e}", path.display()))
 }
 
-/// The rates in rising order, each with the parties that are measured at that rate.
-fn loads(saturation: [f64; 2]) -> Vec<(f64, &'static [usize])> {
-    let two_digits = |rate: f64| {
-        let unit = 10f64.powf(rate.log10().floor() - 1.0);
-        (rate / unit).round() * unit
-    };
-    let mut loads: Vec<(f64, &[usize])> = vec![(IDLE, &[APACHE, OURS])];
-    for (party, takers) in [(APACHE, &[APACHE, OURS][..]), (OURS, &[OURS])] {
-        for rate in SHARES[party].map(|share| two_digits(share * saturation[party])) {
-            if rate > 1.1 * loads[loads.len() - 1].0 {
-                loads.push((rate, takers));
-            }
-        }
-    }
-    loads
-}
-
 fn name(party: usize) -> String {
     [Kind::Apache, Kind::Ringkeeper][party].to_string()
 }
@@ -138,8 +110,9 @@ fn to_apache(steps: &[Step], ours: &Step) -> Option<[f64; 2]> {
     let is_theirs = |step: &&Step| step.party == APACHE && ours.party == OURS && step.rate == ours.rate;
     let theirs = steps.iter().find(is_theirs)?.point().filter(|point| point.held)?;
     // If ringkeeper's measurement failed, show an infinite ratio instead of hiding the comparison.
-    let p99_us = ours.point().map_or([f64::INFINITY; 2], |point| point.p99_us);
-    Some([0, 1].map(|kind| p99_us[kind] / theirs.p99_us[kind]))
+    let p99_us = ours.point().map_or([None; 2], |point| point.p99_us);
+    let ratio = |kind: usize| Some(p99_us[kind].unwrap_or(f64::INFINITY) / theirs.p99_us[kind]?);
+    Some([ratio(0)?, ratio(1)?])
 }
 
 fn open_table(options: &Options, steps: &[Step]) -> String {
@@ -148,9 +121,9 @@ fn open_table(options: &Options, steps: &[Step]) -> String {
     for step in steps {
         // In an open loop the load generator never sleeps, so omit the footnote about a busy generator.
         let server = name(step.party) + &table::marks(step.series.is_disturbed(options), 0.0);
-        let mut cells = vec![table::rate(step.rate), server, yes_or_no(step.is_held())];
+        let mut cells = vec![table::rate(step.rate), server, yes_or_no(step.point().map(|point| point.held))];
         cells.extend(percentiles(&step.series));
-        cells.push(cell(step.series.max("/all/max_us"), table::micros));
+        cells.push(cell(step.series.reports.max("/all/max_us"), table::micros));
         let ratios = to_apache(steps, step);
         cells.extend([0, 1].map(|kind| ratios.map_or(String::new(), |ratios| format!("{:.2}", ratios[kind]))));
         text += &table::line(cells);

@@ -5,7 +5,6 @@
 //!     standalone one server: ratios to the floor, instructions, memory, ten million znodes
 //!     members    inserts and YCSB on three members of Apache and of ringkeeper
 //!     latency    latency at rising request rates on those members
-//!     plot       the latency results as an SVG
 //!     cores      a write on one core and across two, without sockets
 //!     threads    few writers, the shards of a large host, context switches
 //!     rounds     runs alternating rounds, and collects failures
@@ -16,7 +15,6 @@ mod applications;
 mod cores;
 mod latency;
 mod members;
-mod plot;
 mod rounds;
 mod standalone;
 mod threads;

@@ -1,4 +1,4 @@
-//! Runs benchmark loads in alternating rounds, computes medians and ratios, and collects failures.
+//! Runs benchmark loads on the parties in alternating rounds, formats their ratios, and collects failures.
 //!
 //! A *party* is one server or one ensemble under test. The *generator* is `ringkeeper bench`. *Marks* are footnote
 //! symbols for results that other processes or a busy generator may have affected. The *floor* (`benches/floor`) is a
@@ -6,16 +6,16 @@
 
 use std::time::{Duration, Instant};
 
+pub use ringkeeper_bench::compare::rounds::RATE;
+use ringkeeper_bench::compare::rounds::{Reports, alternating, median};
+
 use crate::generator::{self, Round};
-use crate::load::median;
 use crate::options::{Kind, Options};
 use crate::party::Party;
 use crate::{machine, table};
 
 /// The parent of the benchmark's znodes.
 pub const ROOT: &str = "/scoreboard";
-/// The JSON pointer to the rate in the generator's report.
-pub const RATE: &str = "/ops_per_s";
 /// How long to wait for ensembles to finish background work from the last round, such as a snapshot.
 const SETTLE_MAX: Duration = Duration::from_secs(30);
 
@@ -46,47 +46,38 @@ impl Failures {
     }
 }
 
-/// One load on one party, with its rounds so far. A round that failed is `None`.
+/// One load on one party, with its rounds so far.
 pub struct Series {
     title: String,
     /// The index of the party.
     party: usize,
     /// The generator's arguments.
     arguments: String,
-    rounds: Vec<Option<Round>>,
+    pub reports: Reports,
+    /// The `Round::noise` of each round that succeeded.
+    noise: Vec<f64>,
 }
 
 impl Series {
     pub fn new(title: &str, party: usize, arguments: String) -> Series {
-        Series { title: title.into(), party, arguments, rounds: Vec::new() }
-    }
-
-    /// A figure of each round, by its JSON pointer.
-    fn each(&self, figure: &str) -> impl Iterator<Item = Option<f64>> {
-        self.rounds.iter().map(move |round| round.as_ref()?.report.pointer(figure)?.as_f64())
+        Series { title: title.into(), party, arguments, reports: Reports::default(), noise: Vec::new() }
     }
 
     pub fn median(&self, figure: &str) -> Option<f64> {
-        let mut values: Vec<f64> = self.each(figure).flatten().collect();
-        (!values.is_empty()).then(|| median(&mut values))
-    }
-
-    pub fn max(&self, figure: &str) -> Option<f64> {
-        self.each(figure).flatten().reduce(f64::max)
+        self.reports.median(figure)
     }
 
     /// Divides this series' figure by that of `other` in each round. Formats the median ratio, the range, and the marks
     /// of both series.
     pub fn to(&self, options: &Options, other: &Series, figure: &str) -> Option<String> {
-        let pairs = self.each(figure).zip(other.each(figure));
-        let ratio = show_ratios(pairs.filter_map(|(a, b)| Some(a? / b?)))?;
+        let ratio = show_ratios(self.reports.ratios_to(&other.reports, figure))?;
         let disturbed = self.is_disturbed(options) || other.is_disturbed(options);
         let marks = table::marks(disturbed, self.generator().max(other.generator()));
         Some(format!("{ratio}{marks}"))
     }
 
     pub fn is_disturbed(&self, options: &Options) -> bool {
-        2 * self.rounds.iter().flatten().filter(|round| round.noise > options.noise).count() > self.rounds.len()
+        2 * self.noise.iter().filter(|noise| **noise > options.noise).count() > self.reports.0.len()
     }
 
     fn generator(&self) -> f64 {
@@ -134,25 +125,24 @@ pub fn alternate(
     pace: Pace,
     failures: &mut Failures,
 ) {
-    for turn in 1..=pace.rounds {
-        for series in all.iter_mut() {
-            if options.ensemble {
-                settle(parties);
-            }
-            let party = &mut parties[series.party];
-            let what = format!("{} round {turn} {party}", series.title);
-            let lead_in = if party.kind == Kind::Apache { 700 } else { 300 };
-            let arguments = format!("{} --warmup {lead_in}ms --duration {}s", series.arguments, pace.seconds);
-            let round =
-                party.alone(|party| generator::watched(party, |party| generator::run(options, party, &arguments)));
-            let round = failures.note(&what, round);
-            if let Some(Round { report, noise }) = &round {
-                let figure = |pointer: &str| report.pointer(pointer).and_then(|it| it.as_f64()).unwrap_or(f64::NAN);
-                let (rate, p99) = (figure(RATE), table::micros(figure("/all/p99_us")));
-                eprintln!("versus: {what}: {rate:.0}/s, p99 {p99}, others used {:.0} %", noise * 100.0);
-            }
-            series.rounds.push(round);
+    for (turn, at) in alternating(pace.rounds, all.len()) {
+        let series = &mut *all[at];
+        if options.ensemble {
+            settle(parties);
         }
+        let party = &mut parties[series.party];
+        let what = format!("{} round {turn} {party}", series.title);
+        let lead_in = if party.kind == Kind::Apache { 700 } else { 300 };
+        let arguments = format!("{} --warmup {lead_in}ms --duration {}s", series.arguments, pace.seconds);
+        let round = party.alone(|party| generator::watched(party, |party| generator::run(options, party, &arguments)));
+        let round = failures.note(&what, round);
+        if let Some(Round { report, noise }) = &round {
+            let figure = |pointer: &str| report.pointer(pointer).and_then(|it| it.as_f64()).unwrap_or(f64::NAN);
+            let (rate, p99) = (figure(RATE), table::micros(figure("/all/p99_us")));
+            eprintln!("versus: {what}: {rate:.0}/s, p99 {p99}, others used {:.0} %", noise * 100.0);
+        }
+        series.noise.extend(round.as_ref().map(|round| round.noise));
+        series.reports.0.push(round.map(|round| round.report));
     }
 }
 

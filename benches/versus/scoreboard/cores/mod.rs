@@ -8,9 +8,10 @@ mod machines;
 
 use std::time::{Duration, Instant};
 
+use ringkeeper_bench::compare::rounds::median;
+
 use super::rounds::{Pace, show_ratios};
 use super::titles;
-use crate::load::median;
 use crate::options::Options;
 use crate::table;
 use machines::{Clients, Machine};
