@@ -14,6 +14,8 @@ const VALUE_BYTES: usize = 64;
 /// Indexes into `Members::parties`.
 pub const APACHE: usize = 0;
 pub const OURS: usize = 1;
+/// Three floors (`benches/floor`), which show the least cost of a replicated write.
+pub const FLOOR: usize = 2;
 
 const YCSB: [(&str, &str); 3] = [
     ("YCSB A, 50 % reads", "--zipfian --workload mixed --read-ratio 1"),
@@ -21,20 +23,31 @@ const YCSB: [(&str, &str); 3] = [
     ("YCSB C, reads", "--zipfian --workload read"),
 ];
 
-pub struct Members<'a> {
+pub struct Members<'a, const PARTIES: usize = 3> {
     pub options: &'a Options,
-    pub parties: [Party; 2],
+    pub parties: [Party; PARTIES],
     /// The generator's arguments that select the existing znodes.
     pub keys: String,
 }
 
-impl Members<'_> {
+impl<const PARTIES: usize> Members<'_, PARTIES> {
     /// Measures each load on both parties, in alternating rounds. A load is a title and the generator's arguments.
     pub fn both(&mut self, loads: &[(&str, String)], pace: Pace, failures: &mut Failures) -> Vec<[Series; 2]> {
+        self.both_and(None, loads, pace, failures)
+    }
+
+    /// Like `both`, but `extra` also takes a turn in each round.
+    pub fn both_and(
+        &mut self,
+        extra: Option<&mut Series>,
+        loads: &[(&str, String)],
+        pace: Pace,
+        failures: &mut Failures,
+    ) -> Vec<[Series; 2]> {
         let pair =
             |(title, arguments): &(&str, String)| [APACHE, OURS].map(|at| Series::new(title, at, arguments.clone()));
         let mut pairs: Vec<[Series; 2]> = loads.iter().map(pair).collect();
-        let mut all: Vec<&mut Series> = pairs.iter_mut().flatten().collect();
+        let mut all: Vec<&mut Series> = pairs.iter_mut().flatten().chain(extra).collect();
         rounds::alternate(self.options, &mut self.parties, &mut all, pace, failures);
         pairs
     }
@@ -74,7 +87,7 @@ fn start(options: &Options) -> Result<Members<'_>, String> {
         options.board.jvm_members,
         warmed.as_secs(),
     );
-    Ok(Members { options, parties: [theirs, ours], keys })
+    Ok(Members { options, parties: [theirs, ours, Party::start(options, Kind::FloorEpoll, &manner)?], keys })
 }
 
 pub fn print(options: &Options, failures: &mut Failures) -> Result<(), String> {
