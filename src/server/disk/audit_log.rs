@@ -21,6 +21,8 @@ use ringkeeper_sys::durable::{create_durably, private};
 use ringkeeper_wire::base::{Now, Throttle, WallMs, limits};
 use time::OffsetDateTime;
 
+use super::advice::error_with_advice;
+
 /// The number of events in one write. Their lines reach the file together, or not at all.
 const LINES_PER_WRITE: usize = 1024;
 
@@ -61,8 +63,9 @@ struct AuditQueue {
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
     #[error(
-        "the audit log {path} cannot be written: {error}; make it writable, or name another file in \
-         ringkeeper.auditFile"
+        "the audit log {path} cannot be written: {}; make it writable, or name another file in \
+         ringkeeper.auditFile",
+        error_with_advice(.path, .error)
     )]
     Open { path: PathBuf, error: io::Error },
     #[error("cannot start the thread for the audit log: {0}")]

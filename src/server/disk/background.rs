@@ -14,10 +14,11 @@ use ringkeeper_machines::replica::room::{RoomNews, RoomOrder};
 use ringkeeper_state::journal::{DiskEffect, DiskNews, SegmentId, Succession};
 use ringkeeper_wire::base::Zxid;
 
+use super::advice::error_with_advice;
 use super::bulk::{BulkTasks, Job, TaskContext, TaskHandle};
 use super::bulk_file::NewFile;
 use super::effects::DiskSettings;
-use super::files::{DataDirs, error_with_advice};
+use super::files::DataDirs;
 use super::new_segment::NewSegment;
 use super::packer::lock_segment_names;
 use super::room::{SpaceMeter, is_out_of_space};
@@ -173,7 +174,7 @@ impl Worker {
         self.results.send([DiskNews::Failed(format!(
             "cannot prepare {}: {}",
             path.display(),
-            error_with_advice(&error)
+            error_with_advice(&path, &error)
         ))]);
     }
 
@@ -191,7 +192,9 @@ impl Worker {
                 self.space_reports.send([RoomNews::NoneForSnapshot(zxid)]);
                 return None;
             }
-            Err(error) => (None, DiskNews::SnapshotFailed(zxid, error_with_advice(&error))),
+            Err(error) => {
+                (None, DiskNews::SnapshotFailed(zxid, error_with_advice(self.settings.dirs.snapshot_folder(), &error)))
+            }
         };
         self.results.send([news]);
         value

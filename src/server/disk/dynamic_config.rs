@@ -17,7 +17,7 @@ use ringkeeper_machines::replica::Lists;
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_zab::card::{self, Key};
 
-use super::files::error_with_advice;
+use super::advice::error_with_advice;
 
 /// The file that a server was started with.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
             .finish_with(card::key_line(key).as_bytes())
     };
     if let Err(error) = write() {
-        tracing::warn!(code = "RK3009", "cannot write {}: {}", path.display(), error_with_advice(&error));
+        tracing::warn!(code = "RK3009", "cannot write {}: {}", path.display(), error_with_advice(&path, &error));
     }
 }
 
@@ -64,7 +64,7 @@ pub fn write(ZooCfg { path: zoo_cfg, had_wildcard }: &ZooCfg, lists: &Lists) -> 
         let text = format!(
             "the list of servers cannot be written beside {}: {} (with reconfigEnabled=true that directory must be writable)",
             zoo_cfg.display(),
-            error_with_advice(&error)
+            error_with_advice(zoo_cfg, &error)
         );
         io::Error::new(error.kind(), text)
     })

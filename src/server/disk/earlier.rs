@@ -10,7 +10,8 @@ use ringkeeper_history::earlier::{self, Kept};
 use ringkeeper_state::journal::Succession;
 use ringkeeper_sys::durable;
 
-use super::files::{DataDirs, error_with_advice};
+use super::advice::error_with_advice;
+use super::files::DataDirs;
 
 impl DataDirs {
     pub fn history_files(&self) -> HistoryFiles {
@@ -22,7 +23,7 @@ impl DataDirs {
 /// Blocks. A failure costs only history, and does not stop the synchronization.
 pub fn keep(dirs: &DataDirs, succession: Succession) {
     if let Err(error) = link_all(dirs, succession) {
-        let error = error_with_advice(&error);
+        let error = error_with_advice(dirs.journal_folder(), &error);
         tracing::warn!(code = "RK2106", error, "cannot keep the history from before this synchronization");
     }
 }

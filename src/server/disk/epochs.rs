@@ -18,8 +18,8 @@ use ringkeeper_sys::durable::Draft;
 use ringkeeper_wire::base::Epoch;
 use ringkeeper_zab::card::Key;
 
+use super::advice::error_with_advice;
 use super::dynamic_config::ZooCfg;
-use super::files::error_with_advice;
 use super::room::{RETRY_PAUSE, is_out_of_space};
 use crate::executor::helper::Helper;
 use crate::executor::wake::Wake;
@@ -47,7 +47,7 @@ fn read_or(folder: &Path, on_invalid: fn(io::Error) -> io::Result<i64>) -> io::R
                 line.parse().or_else(|_| on_invalid(bad())).map(Some)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error_with_path(error.kind(), error_with_advice(&error))),
+            Err(error) => Err(error_with_path(error.kind(), error_with_advice(&path, &error))),
         }
     };
     let current = path(folder, EpochFile::Current);
@@ -96,7 +96,7 @@ pub enum NotPersisted {
 /// A write has failed for good.
 #[derive(Debug, thiserror::Error)]
 pub enum PersistError {
-    #[error("cannot write {path}: {}", error_with_advice(.error))]
+    #[error("cannot write {path}: {}", error_with_advice(.path, .error))]
     Epoch { path: PathBuf, error: io::Error },
     /// The error names the file.
     #[error("{0}")]

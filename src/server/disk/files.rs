@@ -27,6 +27,7 @@ use ringkeeper_sys::layout::{OURS, is_same_directory, lock_folder};
 use ringkeeper_wire::base::Zxid;
 use rustix::fs::{FlockOperation, flock};
 
+use super::advice::error_with_advice;
 use super::epochs;
 
 /// The two directories of a server.
@@ -65,7 +66,11 @@ impl std::fmt::Display for LockError {
             LockError::Taken { directory, pid: None } => {
                 write!(f, "another server is running on the data directory {}", directory.display())
             }
-            LockError::Io { path, error } => write!(f, "cannot use {}: {}", path.display(), error_with_advice(error)),
+            LockError::Io { path, error } => {
+                // The advice should name the configured directory, also if the lock file is what failed.
+                let folder = path.ancestors().find(|it| it.ends_with(OURS)).unwrap_or(path);
+                write!(f, "cannot use {}: {}", path.display(), error_with_advice(folder, error))
+            }
         }
     }
 }
@@ -124,6 +129,7 @@ impl DataDirs {
                 Ok(()) => found = true,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
+                    let error = error_with_advice(&file, &error);
                     return Err(format!("cannot delete {}, which must be removed at startup: {error}", file.display()));
                 }
             }
@@ -279,21 +285,6 @@ fn numbered(folder: &Path, prefix: &str) -> io::Result<Vec<u64>> {
     }
     found.sort_unstable();
     Ok(found)
-}
-
-/// An error of the operating system as text, with advice for the operator if there is any.
-pub fn error_with_advice(error: &io::Error) -> String {
-    match error.kind() {
-        io::ErrorKind::StorageFull => format!("the disk is full ({error}): free some space and start the server again"),
-        io::ErrorKind::QuotaExceeded => {
-            format!("the disk quota is used up ({error}): raise it or free some space and start the server again")
-        }
-        io::ErrorKind::ReadOnlyFilesystem => {
-            format!("the file system is read-only ({error}): remount it writable; the kernel log says why it changed")
-        }
-        io::ErrorKind::PermissionDenied => format!("{error}: give the server's user the right to write there"),
-        _ => error.to_string(),
-    }
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@ use ringkeeper_machines::replica::{Booted, ProgressNote, Replica};
 use ringkeeper_sys::{durable, random};
 use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 
-use super::files::{DataDirs, error_with_advice};
+use super::advice::error_with_advice;
+use super::files::DataDirs;
 
 pub const FILE: &str = "identity";
 
@@ -33,7 +34,7 @@ pub struct Label {
 /// Why a server must not start on this data. Some texts end with their code.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{path}: {}", error_with_advice(.error))]
+    #[error("{path}: {}", error_with_advice(.path, .error))]
     Unreadable { path: PathBuf, error: io::Error },
     /// The error names the file.
     #[error("{0}")]
@@ -151,7 +152,7 @@ pub fn adopt(dirs: &DataDirs, previous_label: Option<Label>, booted: &mut Booted
         written = booted.replica.note().map_or(Ok(()), |note| dirs.write_note(&note));
     }
     if let Err(error) = written.and_then(|()| dirs.write_label(&label)) {
-        let error = error_with_advice(&error);
+        let error = error_with_advice(dirs.snapshot_folder(), &error);
         tracing::warn!(
             code = "RK2106",
             error,

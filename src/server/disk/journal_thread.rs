@@ -23,8 +23,8 @@ use std::time::Instant;
 use ringkeeper_state::journal::{Batch, DiskNews, SegmentId};
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::advice::error_with_advice;
 use super::effects::DiskSettings;
-use super::files::error_with_advice;
 use super::journal_file::JournalFile;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::{News, Queue};
@@ -53,9 +53,9 @@ struct Writer {
 /// Why a batch is not on disk.
 #[derive(Debug, thiserror::Error)]
 enum JournalError {
-    #[error("cannot open {path}: {}", error_with_advice(.error))]
+    #[error("cannot open {path}: {}", error_with_advice(.path, .error))]
     Open { path: PathBuf, error: io::Error },
-    #[error("cannot write {path}: {}", error_with_advice(.error))]
+    #[error("cannot write {path}: {}", error_with_advice(.path, .error))]
     Write { path: PathBuf, error: io::Error },
 }
 

@@ -18,7 +18,8 @@ use ringkeeper_state::journal::{DiskEffect, SegmentId};
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_sys::layout::{Contents, is_same_file};
 
-use super::files::{DataDirs, error_with_advice};
+use super::advice::error_with_advice;
+use super::files::DataDirs;
 use crate::executor::stop::Stop;
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -195,7 +196,7 @@ fn write_marker(folder: &Path, why: &str) {
     let draft = Draft::open(&marker, durable::temporary(&marker), &new);
     let written = draft.and_then(|draft| draft.finish_with(format!("{why}\n").as_bytes()));
     if let Err(error) = written.or_else(|error| new.open(&marker).map(drop).map_err(|_| error)) {
-        let (marker, error) = (marker.display(), error_with_advice(&error));
+        let (marker, error) = (marker.display(), error_with_advice(&marker, &error));
         tracing::error!(code = "RK2012", "cannot write {marker}, so the next start may serve an empty tree: {error}");
     }
 }

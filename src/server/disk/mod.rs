@@ -3,6 +3,7 @@
 //! | file | thread or task | job |
 //! |---|---|---|
 //! | `files.rs` | | names, the lock, reading at the start |
+//! | `advice.rs` | | the cause of a failed write, for the operator |
 //! | `direct_read.rs` | `journal-load` | reads the large files of a start |
 //! | `snapshot_load.rs` | `snapshot-load` | makes the znodes of a snapshot on several cores |
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
@@ -22,6 +23,7 @@
 //!
 //! The replica decides what batches and snapshots contain, and when they are written.
 
+pub mod advice;
 pub mod audit_log;
 mod background;
 pub mod bulk;

@@ -31,8 +31,9 @@ use ringkeeper_sys::layout::is_same_directory;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::codec::stamp::Identity;
 
+use super::advice::error_with_advice;
 use super::effects::DiskSettings;
-use super::files::{DataDirs, error_with_advice};
+use super::files::DataDirs;
 use super::identity::Label;
 use super::journal_file::JournalFile;
 use crate::executor::helper::News;
@@ -282,7 +283,8 @@ impl MarkerThread {
         self.files.iter().try_for_each(MarkerFile::sync)?;
         let mut file = JournalFile::open(segment, &self.settings.dirs.segment_path(segment), true, false)?;
         let written = plan.writes().try_for_each(|(offset, block)| file.write(offset, block));
-        Ok(written.map_or_else(|error| Rewound::Failed(error_with_advice(&error)), |()| Rewound::Done(plan.end)))
+        let failed = |error| Rewound::Failed(error_with_advice(self.settings.dirs.journal_folder(), &error));
+        Ok(written.map_or_else(failed, |()| Rewound::Done(plan.end)))
     }
 
     fn write(&mut self, contents: Ledger) -> io::Result<()> {
@@ -313,7 +315,7 @@ impl MarkerThread {
     fn warn_once(&mut self, result: io::Result<()>) {
         let has_warned = std::mem::replace(&mut self.has_warned, result.is_err());
         if let (Err(error), false) = (result, has_warned) {
-            let error = error_with_advice(&error);
+            let error = error_with_advice(self.settings.dirs.journal_folder(), &error);
             tracing::warn!(
                 code = "RK2106",
                 error,

@@ -12,7 +12,8 @@ use ringkeeper_state::journal::SegmentId;
 use ringkeeper_sys::durable::{create_durably, sync_directory};
 use ringkeeper_sys::layout::{OURS, is_same_directory};
 
-use super::files::{DataDirs, error_with_advice};
+use super::advice::error_with_advice;
+use super::files::DataDirs;
 
 /// How many replaced histories a regular purge leaves.
 pub const REPLACED_KEPT: usize = 2;
@@ -65,7 +66,7 @@ pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
             "the data was replaced; the old data is set aside while there is free space"
         ),
         Err(error) => {
-            let error = error_with_advice(&error);
+            let error = error_with_advice(&folder, &error);
             tracing::warn!(code = "RK2106", folder = %folder.display(), error, "cannot set the replaced data aside");
         }
     }

@@ -7,7 +7,8 @@ use ringkeeper_convert::beside::{self, Beside};
 use ringkeeper_sys::layout::{self, Contents};
 use ringkeeper_wire::base::Zxid;
 
-use crate::disk::files::{DataDirs, error_with_advice};
+use crate::disk::advice::error_with_advice;
+use crate::disk::files::DataDirs;
 use crate::disk::{identity, loss_monitor};
 
 /// The state of the directories of a server that may start.
@@ -110,7 +111,8 @@ impl DirectoryState {
 
     fn note_as_old(&self, zxid: Zxid) {
         if let Err(error) = beside::note_as_old(&self.data_dir, zxid) {
-            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {}", error_with_advice(&error));
+            let error = error_with_advice(&self.data_dir.join(layout::OURS), &error);
+            tracing::warn!(code = "RK2106", "cannot write the file apache-zxid: {error}");
         }
     }
 }

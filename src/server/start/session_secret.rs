@@ -14,7 +14,8 @@ use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::SESSION_SECRET;
 use ringkeeper_wire::base::SessionId;
 
-use crate::disk::files::{DataDirs, error_with_advice};
+use crate::disk::advice::error_with_advice;
+use crate::disk::files::DataDirs;
 
 const SECRET_BYTES: usize = 24;
 
@@ -55,7 +56,7 @@ pub fn passwords(config: &Config, dirs: &DataDirs, sessions: impl Iterator<Item 
 }
 
 fn warn(path: &Path, error: &io::Error, result: &str) {
-    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), error_with_advice(error));
+    tracing::warn!(code = "RK2014", "{}: {}; {result}", path.display(), error_with_advice(path, error));
 }
 
 fn read(path: &Path) -> io::Result<(String, BTreeSet<SessionId>)> {
