@@ -19,6 +19,7 @@ use rustix::process::geteuid;
 
 pub use owner::ServerFiles;
 use owner::owner_of;
+pub use unit::unit_properties;
 use unit::{Unit, user_name};
 
 const START_UNIT: &str = "`sudo systemctl start ringkeeper`";

@@ -1,5 +1,6 @@
 //! Asks the host about the package's systemd unit and about users.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -39,6 +40,13 @@ impl Unit {
         }
         config_or_dir.canonicalize().is_ok_and(|config_or_dir| config_or_dir == *zoo_cfg)
     }
+}
+
+/// What `systemctl show` says about the unit. Empty unless the unit runs the server of this zoo.cfg.
+pub fn unit_properties(zoo_cfg: &Path) -> BTreeMap<String, String> {
+    let unit = Unit::find().filter(|unit| unit.serves(zoo_cfg));
+    let shown = unit.and_then(|_| output("systemctl", &["show", "--all", "ringkeeper.service"])).unwrap_or_default();
+    shown.lines().filter_map(|line| line.split_once('=')).map(|(key, value)| (key.into(), value.into())).collect()
 }
 
 /// The user's name, or the number if the user has no name.

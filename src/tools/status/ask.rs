@@ -18,7 +18,7 @@ use crate::operate::roll::read_member_list;
 const GRACE: Duration = Duration::from_millis(2500);
 
 /// Runs `ask` on a new thread, and abandons that thread if it does not finish in time.
-fn with_hard_timeout<T: Send + 'static>(
+pub(super) fn with_hard_timeout<T: Send + 'static>(
     options: &Options,
     server: &PeerAddress,
     ask: impl FnOnce(&Options, &PeerAddress) -> Result<T, Error> + Send + 'static,

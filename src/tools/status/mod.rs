@@ -4,6 +4,7 @@
 //!   ask.rs      one question, with a bounded wait      verdict.rs  what is wrong, and the next step
 //!   backups.rs  the age of backups and history         screen.rs   the table, and JSON
 //!   observe.rs  finds the members, and asks them all   bundle.rs   the files of a report; archive.rs packs them
+//!   sample.rs   two scrapes of each member, for `tune`
 //! ```
 
 mod archive;
@@ -11,6 +12,8 @@ pub(crate) mod ask;
 mod backups;
 mod bundle;
 mod observe;
+#[doc(hidden)]
+pub mod sample;
 mod screen;
 mod verdict;
 

@@ -1,0 +1,129 @@
+//! Scrapes the metrics of every member twice, for `ringkeeper tune`. It finds the members as `status` does.
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::http::Transfer;
+use ringkeeper_client::roll::at_once;
+use ringkeeper_client::{ConnectArgs, Error, Options};
+use ringkeeper_wire::base::PeerAddress;
+
+use super::ask::with_hard_timeout;
+use super::observe::{Admin, Server, observe};
+use crate::admin::{AdminAddress, Identity};
+use crate::operate::roll::{APACHE, release};
+use crate::operate::with_progress;
+use crate::shell::text::sanitize;
+
+/// Far more than a server exports.
+const SCRAPE_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct SampleArgs {
+    /// The admin address of any member, or several separated by commas [default: found from --server, usually port
+    /// 8080].
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    /// Whether --server comes from a flag, a variable or a profile. The parser of profiles sets it.
+    #[arg(long, hide = true, default_value_t = false, action = clap::ArgAction::Set)]
+    server_is_named: bool,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+pub struct Sampled {
+    /// The id, or the address of a server without one.
+    pub name: String,
+    /// As in the output of `status`, such as `leader`.
+    pub state: String,
+    /// `None` if no list of members is known.
+    pub is_voter: Option<bool>,
+    pub is_apache: bool,
+    pub release: Option<String>,
+    /// The effective settings. Only an administrator may read them.
+    pub settings: Result<BTreeMap<String, String>, String>,
+    /// The text of both scrapes, and the time between them.
+    pub scrapes: Result<([String; 2], Duration), String>,
+}
+
+/// Escapes the characters with which text from a server could end a line, or control a terminal.
+pub fn printable(text: &str) -> String {
+    sanitize(text, "").replace('\u{2028}', "\\u{2028}").replace('\u{2029}', "\\u{2029}")
+}
+
+/// Fails if the options are wrong, or if no server answers.
+pub fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, String> {
+    let mut options = Options { chroot: String::new(), ..args.connect.options()? };
+    let admins = args.admin.as_deref().map_or(Ok(Vec::new()), AdminAddress::parse_list)?;
+    if !args.server_is_named && !admins.is_empty() {
+        // The default of --server may belong to another ensemble.
+        options.servers = client_addresses(&options, &admins)?;
+    }
+    let observed = with_progress("asking the members", || observe(&options, &admins));
+    let servers = &observed.servers;
+    if let Some(errors) = servers.iter().map(why_silent).collect::<Option<Vec<_>>>() {
+        return Err(format!("no server answers: {}", printable(&errors.join("; "))));
+    }
+    let scrape_twice = |server: &Server| {
+        let admin = &server.admin.as_ref().map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?.address;
+        let (before, began) = (scrape(&options, admin)?, Instant::now());
+        std::thread::sleep(duration);
+        Ok(([before, scrape(&options, admin)?], began.elapsed()))
+    };
+    let scrapes: Vec<_> = with_progress("measuring", || at_once(servers, scrape_twice));
+    let sampled = |(server, scrapes): (&Server, _)| Sampled {
+        name: server.name(),
+        state: server.state().to_owned(),
+        is_voter: observed.roll.as_ref().map(|roll| roll.view.voters().any(|id| Some(id) == server.id)),
+        is_apache: server.version().is_some_and(|it| release(it).0 == APACHE),
+        release: server.version().map(|it| release(it).1.to_owned()),
+        settings: server.admin.as_ref().map_err(String::clone).and_then(settings),
+        scrapes: why_silent(server).map_or(scrapes, Err),
+    };
+    Ok(servers.iter().zip(scrapes).map(sampled).collect())
+}
+
+/// `None` if either port of the server answers.
+fn why_silent(server: &Server) -> Option<String> {
+    server.admin.as_ref().err().filter(|_| server.srvr.text.is_empty()).cloned()
+}
+
+fn client_addresses(options: &Options, admins: &[AdminAddress]) -> Result<Vec<PeerAddress>, String> {
+    let answers: Vec<_> = at_once(admins, |admin| {
+        // Without the right kind of client port, any address will do: the admin port then supplies the member list.
+        let port = Identity::ask(options, admin)?.client_port.unwrap_or(admin.at.port);
+        Ok::<_, String>(PeerAddress { port, ..admin.at.clone() })
+    });
+    match Vec::from_iter(answers.iter().flatten().cloned()) {
+        found if found.is_empty() => {
+            let errors = Vec::from_iter(answers.into_iter().filter_map(Result::err)).join("; ");
+            Err(format!("no server answers: {}. {}", printable(&errors), crate::OPEN_ADMIN_PORT))
+        }
+        found => Ok(found),
+    }
+}
+
+fn settings(admin: &Admin) -> Result<BTreeMap<String, String>, String> {
+    let health = admin.health.as_ref().map_err(String::clone)?;
+    let all = health["settings"].as_array().ok_or("its health page lists none")?;
+    Ok(all.iter().filter_map(|it| Some((it["key"].as_str()?.to_owned(), it["value"].as_str()?.to_owned()))).collect())
+}
+
+fn scrape(options: &Options, admin: &AdminAddress) -> Result<String, String> {
+    let name = admin.to_string();
+    let get = move |options: &Options, _: &PeerAddress| {
+        let failed = |error| Error::Unreachable(format!("{name} does not answer /metrics: {error}"));
+        // Metrics need no login.
+        let mut transfer = Transfer::get_as(None, options, &name, "/metrics", options.connect_timeout)?;
+        let (status, mut text) = (transfer.head().map_err(failed)?.status, String::new());
+        if status != 200 {
+            return Err(Error::Protocol(format!("{name} answers /metrics with status {status}")));
+        }
+        transfer.take(SCRAPE_BYTES_MAX).read_to_string(&mut text).map_err(failed)?;
+        Ok(text)
+    };
+    with_hard_timeout(options, &admin.at, get).map_err(|error| error.to_string())
+}
