@@ -39,7 +39,7 @@ pub enum Command {
     Serve(ServeArgs),
     /// Validate a zoo.cfg, and print the effective settings and warnings.
     CheckConfig(CheckArgs),
-    /// Recommend zoo.cfg and host settings for the lowest latency; changes nothing.
+    /// Recommend changes for lower latency, from this host or from running servers; changes nothing.
     Tune(super::tune::TuneArgs),
     /// Run a server with the variables and volumes of the official, Bitnami or Confluent image.
     Container(super::container::ContainerArgs),

@@ -22,12 +22,15 @@ use crate::cli::{Cli, container, groups};
 const PROFILE_VARIABLE: &str = "RINGKEEPER_PROFILE";
 /// `bench` ignores `RINGKEEPER_PROFILE` and the default profile, so that it never loads a server by accident.
 const BENCH: &str = "bench";
+/// `tune` works without servers. So it uses servers and profiles only if one of [`MEASURE_FLAGS`] is on its command line.
+const TUNE: &str = "tune";
+const MEASURE_FLAGS: [&str; 5] = ["measure", "duration", "server", "admin", "profile"];
 /// The login options. `bench` takes them only from its command line, so that a login in a profile or variable does not
 /// change a measurement.
 const LOGIN_KEYS: [&str; 5] = ["user", "password-file", "login", "keytab", "server-principal"];
 
 /// The read-only subcommands. The interactive shell is not one of them.
-const READ_ONLY_COMMANDS: &str = "status history slow ok-to-stop bench list ls tree find grep du cat stat diff watch tail who owner watchers \
+const READ_ONLY_COMMANDS: &str = "status history slow ok-to-stop bench tune list ls tree find grep du cat stat diff watch tail who owner watchers \
                        whoami top word refusals";
 /// These subcommands can overwrite much data, so even an explicit `--server` must agree with the profile.
 const OVERWRITING_COMMANDS: [&str; 3] = ["save", "restore", "undo"];
@@ -106,7 +109,8 @@ struct ExplicitOptions {
 impl ExplicitOptions {
     /// Collects the options given to `command` and its subcommands.
     fn collect_from(&mut self, command: &Command, matches: &ArgMatches) {
-        self.connects |= connects(command);
+        let is_given = |id: &&str| matches.value_source(id) == Some(ValueSource::CommandLine);
+        self.connects |= connects(command) && (command.get_name() != TUNE || MEASURE_FLAGS.iter().any(is_given));
         for arg in command.get_arguments() {
             let id = arg.get_id().as_str();
             let Some(source) = matches.value_source(id).filter(|it| *it != ValueSource::DefaultValue) else { continue };
@@ -257,6 +261,7 @@ pub fn parse() -> Result<Result<Cli, clap::Error>, String> {
     let mark_named =
         |arg: Arg| if is_named && arg.get_id() == "server_is_named" { arg.default_value("true") } else { arg };
     let command = map_commands(command, &|command| command.mut_args(mark_named));
+    let command = command.mut_subcommand(TUNE, |tune| tune.mut_arg("measure", |arg| arg.default_value("true")));
     Ok(command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)))
 }
 

@@ -1,6 +1,6 @@
 //! Reads the CPUs, network card and disk of this host from /sys and /proc, for `tune`. A missing file reads as empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -58,6 +58,15 @@ fn physical_devices(link: &Path) -> BTreeSet<PathBuf> {
     if found.is_empty() { [folder].into() } else { found }
 }
 
+/// Where the kernel lists the interrupts of a device.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub enum IrqList {
+    /// This directory has a file for each number.
+    Folder(String),
+    /// The directory of each number in /proc/irq has an entry with this name.
+    Handler(String),
+}
+
 /// A network card or a disk.
 pub struct Device {
     pub name: String,
@@ -65,6 +74,7 @@ pub struct Device {
     pub node: Option<usize>,
     /// Each interrupt number, with the CPUs that may handle it.
     pub interrupts: Vec<(usize, CpuSet)>,
+    pub irq_lists: BTreeSet<IrqList>,
 }
 
 impl Device {
@@ -75,25 +85,33 @@ impl Device {
             all.node = all.node.filter(|node| next.node == Some(*node));
             all.interrupts
                 .extend(Vec::from_iter(next.interrupts.into_iter().filter(|it| !all.interrupts.contains(it))));
+            all.irq_lists.extend(next.irq_lists);
             all
         })
     }
 
     fn read_one(root: &Root, folder: &Path) -> Option<Device> {
-        let msi_irqs = folder.ancestors().map(|it| names(&it.join("msi_irqs"))).find(|all| !all.is_empty());
-        // A device that is not on PCI has no `msi_irqs`, so search /proc/irq for its name.
-        let irqs_by_name = || {
-            let is_own = |name: &String| folder.iter().any(|part| part == name.as_str());
-            let all = root.names("/proc/irq").into_iter();
-            all.filter(|number| root.names(&format!("/proc/irq/{number}")).iter().any(is_own)).collect()
-        };
-        let numbers =
-            BTreeSet::from_iter(msi_irqs.unwrap_or_else(irqs_by_name).iter().filter_map(|it| it.parse().ok()));
+        let (mut numbers, mut irq_lists) = (BTreeSet::<usize>::new(), BTreeSet::new());
+        if let Some(msi_irqs) = folder.ancestors().map(|it| it.join("msi_irqs")).find(|it| !names(it).is_empty()) {
+            numbers.extend(names(&msi_irqs).iter().filter_map(|it| it.parse::<usize>().ok()));
+            let inside_root = msi_irqs.strip_prefix(root.0.canonicalize().ok()?).ok()?;
+            irq_lists.insert(IrqList::Folder(format!("/{}", inside_root.display())));
+        } else {
+            // A device that is not on PCI has no `msi_irqs`, so search /proc/irq for its name.
+            for number in root.names("/proc/irq").iter().filter_map(|it| it.parse::<usize>().ok()) {
+                let handlers = root.names(&format!("/proc/irq/{number}")).into_iter();
+                for name in handlers.filter(|name| folder.iter().any(|part| part == name.as_str())) {
+                    numbers.insert(number);
+                    irq_lists.insert(IrqList::Handler(name));
+                }
+            }
+        }
         let with_cpus = |number| (number, listed(root, &format!("/proc/irq/{number}/smp_affinity_list")));
         Some(Device {
             name: folder.file_name()?.to_str()?.to_owned(),
             node: folder.ancestors().find_map(|it| text(&it.join("numa_node")).parse().ok()),
             interrupts: numbers.into_iter().map(with_cpus).filter(|(_, cpus)| !cpus.is_empty()).collect(),
+            irq_lists,
         })
     }
 
@@ -118,6 +136,9 @@ pub struct Host {
     pub disk: Option<Device>,
     /// Whether the snapshots and the journal share a physical disk.
     pub snapshots_share_journal_disk: bool,
+    pub zoo_cfg: Option<PathBuf>,
+    /// The properties of the systemd unit that runs the server. Empty if there is none.
+    pub unit: BTreeMap<String, String>,
 }
 
 impl Host {
@@ -138,6 +159,8 @@ impl Host {
         let host_topology = Topology::of_host(affinity, &root);
         Ok(Host {
             affinity: affinity.iter().copied().collect(),
+            zoo_cfg: None,
+            unit: BTreeMap::new(),
             is_confined: host_topology.is_none(),
             topology: host_topology.unwrap_or_else(|| Topology::read(affinity, &root)),
             nic: interface.and_then(|name| Device::read(&root, &root.path(format!("/sys/class/net/{name}")))),

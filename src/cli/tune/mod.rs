@@ -1,25 +1,45 @@
-//! `tune`: recommends zoo.cfg settings and host changes for low latency. It changes nothing.
+//! `ringkeeper tune`: recommends settings and host changes for low latency. It changes nothing.
 //!
 //! ```text
-//! host.rs     reads /sys and /proc          lines.rs    the lines for zoo.cfg
-//! sync.rs     times the journal's disk      changes.rs  the changes to the host
+//! this host                                     a running ensemble
+//! host.rs     reads /sys and /proc              metrics.rs    parses a scrape
+//! sync.rs     times the journal's disk          member.rs     what a member did between two scrapes
+//! lines.rs    the lines for zoo.cfg             diagnosis.rs  what delays the requests
+//! changes.rs  the changes to the host           remedies.rs   the change for each cause, and its price
+//! lasting.rs  makes them survive a reboot       ensemble.rs   the report
+//!
+//! journal_move.rs  the steps to another disk    fragment.rs   keeps the output valid as a part of zoo.cfg
 //! ```
 
 mod changes;
+mod diagnosis;
+mod ensemble;
+#[cfg(test)]
+mod ensemble_tests;
+mod fragment;
 mod host;
+mod journal_move;
+mod lasting;
 mod lines;
+mod member;
+mod metrics;
+mod remedies;
 mod sync;
 #[cfg(test)]
 mod tests;
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
+use fragment::Fragment;
 use host::{Host, Root};
 use ringkeeper_config::{Config, ConfigError, Place, Request, Setting, access};
 use ringkeeper_sys::out;
+use ringkeeper_tools::status::sample::{SampleArgs, sample};
 
 #[derive(Clone, Debug, Args)]
+#[command(mut_arg("connect_timeout", |arg| arg.default_value("3s").help("How long a member has to answer")))]
 pub struct TuneArgs {
     /// The server's zoo.cfg, used to find the journal's disk [default: the disk of the current directory].
     pub zoo_cfg: Option<PathBuf>,
@@ -27,6 +47,18 @@ pub struct TuneArgs {
     /// The network interface for clients and members [default: the interface of the default route]
     #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
+
+    /// Measure the running servers, and examine this host only if ZOO_CFG is given. The flags --duration, --server,
+    /// --admin and --profile imply it.
+    #[arg(long)]
+    measure: bool,
+
+    /// How long to measure, like 10s or 2m.
+    #[arg(long, default_value = "5s", value_parser = ringkeeper_client::time_flags::timeout, value_name = "TIME")]
+    duration: Duration,
+
+    #[command(flatten)]
+    servers: SampleArgs,
 }
 
 impl TuneArgs {
@@ -38,21 +70,38 @@ impl TuneArgs {
     }
 }
 
-/// A line for zoo.cfg, or a change to the host.
-struct Advice {
-    what: String,
-    why: &'static str,
+/// Prints the report. If a part cannot be measured, fails after printing the rest.
+pub fn run(args: &TuneArgs, config: &Config) -> Result<(), String> {
+    // The servers come first, because timing the disk delays their syncs.
+    let measured = if args.measure { advise_ensemble(args) } else { Ok(()) };
+    let examines_host = !args.measure || args.zoo_cfg.is_some() || args.interface.is_some();
+    let examined = if examines_host { advise_host(args, config) } else { Ok(()) };
+    measured.and(examined)
 }
 
-/// Prints the report. Fails if the interface is unknown. If the disk cannot be measured, fails after printing the rest.
-pub fn run(args: &TuneArgs, config: &Config) -> Result<(), String> {
+fn advise_ensemble(args: &TuneArgs) -> Result<(), String> {
+    let members = Vec::from_iter(sample(&args.servers, args.duration)?.into_iter().map(member::Member::of));
+    out!("{}", ensemble::report(&members, args.duration));
+    match members.iter().any(|it| it.stages_are_known()) {
+        true => Ok(()),
+        false => Err("no server could be measured; the report says why".to_owned()),
+    }
+}
+
+fn advise_host(args: &TuneArgs, config: &Config) -> Result<(), String> {
     let (folder, journal_disk) = nearest_existing_dir(&config.journal.data_log_dir)?;
     let (root, affinity) = (Root("/".into()), super::check::topology()?.select(|_| true));
     let mut host = Host::read(root, affinity.as_slice(), &journal_disk, args.interface.as_deref())?;
     host.snapshots_share_journal_disk =
         nearest_existing_dir(&config.journal.data_dir).is_ok_and(|(_, disk)| host.share_a_disk([&disk, &journal_disk]));
+    host.zoo_cfg = args.zoo_cfg.as_ref().and_then(|file| std::path::absolute(file).ok());
+    host.unit = args.zoo_cfg.as_deref().map(ringkeeper_tools::service::unit_properties).unwrap_or_default();
     let latency = sync::measure(&folder);
-    out!("{}", report(&host, config, latency.as_ref().ok())?);
+    let mut text = report(&host, config, latency.as_ref().ok())?;
+    if !args.measure {
+        text.paragraph("To find what delays the requests of running servers, add --measure, --server or --admin.");
+    }
+    out!("{text}");
     latency.map(drop).map_err(|error| format!("cannot measure syncs in {}: {error}", folder.display()))
 }
 
@@ -64,19 +113,27 @@ fn nearest_existing_dir(dir: &Path) -> Result<(PathBuf, String), String> {
     Ok((folder.into(), format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device))))
 }
 
-/// Everything except the settings is a comment, so the report can be appended to zoo.cfg.
-fn report(host: &Host, config: &Config, latency: Option<&sync::Latency>) -> Result<String, String> {
-    let plan = lines::plan(host, config).map_err(|error| error.to_string())?;
-    let mut text = "# This host\n".to_owned();
-    text.extend(host.facts().into_iter().chain(latency.map(ToString::to_string)).map(|it| format!("#   {it}\n")));
-    text += "\n# For zoo.cfg. These lines replace any current thread placement settings.\n";
-    let lines = lines::lines(host, config, &plan).into_iter().chain(lines::huge_pages(host, config));
-    text.extend(lines.map(|it| format!("\n# {}\n{}\n", it.why, it.what)));
-    let changes = changes::changes(host, config, &plan, latency);
-    text += match changes.is_empty() {
-        true => "\n# The host needs no change.\n",
-        false => "\n# Changes to the host. None has been made; a command lasts until the next boot.\n",
-    };
-    text.extend(changes.iter().map(|it| format!("\n# {}\n#     {}\n", it.why, it.what)));
+fn report(host: &Host, config: &Config, latency: Option<&sync::Latency>) -> Result<Fragment, String> {
+    let mut text = Fragment::default();
+    text.paragraph("This host");
+    host.facts().into_iter().chain(latency.map(ToString::to_string)).for_each(|fact| text.item(fact));
+    let advice = lines::advise(host, config).map_err(|error| error.to_string())?;
+    text.paragraph(if advice.lines.is_empty() { "No setting in zoo.cfg needs to change." } else { "For zoo.cfg" });
+    advice.remarks.iter().for_each(|remark| text.sentence(remark));
+    for line in &advice.lines {
+        text.paragraph(line.why);
+        text.setting(line.key, &line.value);
+    }
+    let has_to_move = journal_move::advise(&mut text, host, config, latency);
+    let changes = changes::changes(host, config, advice.plan.as_ref());
+    if changes.is_empty() {
+        text.paragraph(if has_to_move { "The host needs no other change." } else { "The host needs no change." });
+    } else {
+        text.paragraph("Changes to the host. None has been made. Run the commands as root; they survive a reboot.");
+    }
+    for change in &changes {
+        text.paragraph(change.why);
+        change.commands.iter().for_each(|command| text.script_line(command));
+    }
     Ok(text)
 }

@@ -60,9 +60,18 @@ impl Recorded {
     }
 
     fn advice(&self, lines: &str) -> String {
-        let host = Host::read(Root(self.0.path().into()), &self.1, "254:0", None).unwrap();
-        report(&host, &self.config(lines), None).unwrap()
+        self.advice_under_unit(lines, &[])
     }
+
+    fn advice_under_unit(&self, lines: &str, unit: &[(&str, &str)]) -> String {
+        let mut host = Host::read(Root(self.0.path().into()), &self.1, "254:0", None).unwrap();
+        host.unit = unit.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        report(&host, &self.config(lines), None).unwrap().to_string()
+    }
+}
+
+fn settings(advice: &str) -> Vec<&str> {
+    advice.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect()
 }
 
 #[test]
@@ -113,16 +122,116 @@ fn a_quota_of_version_1_counts_too() {
 }
 
 #[test]
-fn the_advice_is_a_configuration_and_stays_when_it_is_followed() {
+fn the_advice_is_a_configuration_and_ends_when_it_is_followed() {
     for (name, cpus, placed, expected) in [
         ("laptop", 8, "[0, 2, 3, 4, 6] 1 5,7", "node 0: CPUs 0-7; cores: 4"),
-        ("two-sockets", 32, "[16, 18, 20, 22, 24] 17 19,21,23,25-31", "for n in 57 58 59; do echo 18,20,22,24 >"),
+        ("two-sockets", 32, "[16, 18, 20, 22, 24] 17 19,21,23,25-31", "09:00.0/msi_irqs); do echo 18,20,22,24 >"),
         ("container", 16, "3 unpinned", "CPU quota: 2.50"),
     ] {
         let host = Recorded::new(name, 0..cpus);
         let advice = host.advice("");
         assert_eq!(host.placed_by(&advice), placed);
-        assert!(advice.contains(expected) && host.advice(&advice) == advice, "{advice}");
+        assert!(advice.contains(expected), "{advice}");
+        assert_eq!(settings(&advice).is_empty(), placed == host.placed(""), "{advice}");
+        let again = host.advice(&advice);
+        assert!(settings(&again).is_empty() && again.contains("No setting in zoo.cfg needs to change"), "{again}");
+    }
+}
+
+#[test]
+fn every_configuration_works_with_the_advice_and_then_gets_no_more() {
+    let isolated = Recorded::new("two-sockets", 0..32).with("/sys/devices/system/cpu/isolated", "20-31\n");
+    for host in [Recorded::new("laptop", 0..8), Recorded::new("two-sockets", 0..32), isolated] {
+        for lines in [
+            "",
+            "ringkeeper.shards=1",
+            "ringkeeper.shards=40",
+            "ringkeeper.pin=false",
+            "ringkeeper.journalCpus=3",
+            "ringkeeper.shardCpus=60-63",
+            "ringkeeper.shards=2\nringkeeper.shardCpus=1-5",
+            "ringkeeper.pin=false\nringkeeper.replicationCpu=1",
+        ] {
+            let followed = format!("{lines}{}", host.advice(lines));
+            assert!(!host.placed_by(&followed).contains("ringkeeper."), "{followed}");
+            assert_eq!(settings(&host.advice(&followed)), [""; 0], "{followed}");
+        }
+    }
+}
+
+#[test]
+fn a_deliberate_choice_is_kept() {
+    let sample = include_str!("../../../tuning/low-latency-ensemble.cfg");
+    let sample = Vec::from_iter(sample.lines().filter(|it| it.starts_with("ringkeeper."))).join("\n");
+    let isolated = Recorded::new("laptop", 0..8).with("/sys/devices/system/cpu/isolated", "2-7\n");
+    for (host, lines) in [
+        (&isolated, &*sample),
+        (&Recorded::new("two-sockets", 0..32), &sample),
+        (&Recorded::new("two-sockets", 0..32), "ringkeeper.pin=false"),
+        (&Recorded::new("container", 0..16), "ringkeeper.pin=true"),
+    ] {
+        assert_eq!(settings(&host.advice(lines)), [""; 0], "{lines}");
+    }
+    assert!(!isolated.advice("ringkeeper.spinBeforeParkUs=0").contains("spinBeforeParkUs"));
+}
+
+#[test]
+fn the_unit_decides_what_the_server_lacks() {
+    let host = Recorded::new("two-sockets", 0..32).with("/proc/swaps", "Filename\n/swap\n");
+    let mut unit =
+        vec![("ProtectSystem", "strict"), ("StateDirectory", "ringkeeper"), ("ReadWritePaths", "/etc -/data")];
+    let lines = "dataLogDir=/var/lib/ringkeeper-log";
+    let words = ["LimitNOFILE", "LimitMEMLOCK", "MemorySwapMax", "ReadWritePaths=\"/var/lib/ringkeeper-log\""];
+    let advice = host.advice_under_unit(lines, &unit);
+    assert!(words.iter().all(|it| advice.contains(it)) && !advice.contains("\"/data"), "{advice}");
+    unit.extend([("LimitNOFILE", "1048576"), ("LimitMEMLOCKSoft", "infinity"), ("MemorySwapMax", "0")]);
+    unit.push(("ReadWritePaths", "/data /var/lib/ringkeeper-log"));
+    let advice = host.advice_under_unit(lines, &unit);
+    assert!(!words.iter().any(|it| advice.contains(it)), "{advice}");
+}
+
+/// Runs the printed script on a directory in place of `/etc`, and has the system's own tools read the files.
+#[test]
+fn the_host_changes_are_files_that_the_system_accepts() {
+    let host = Recorded::new("two-sockets", 0..20)
+        .with("/sys/devices/system/cpu/isolated", "20-31\n")
+        .with("/sys/devices/system/cpu/cpu20/cpufreq/scaling_governor", "powersave")
+        .with("/sys/block/vda/queue/rotational", "0")
+        .with("/sys/block/vda/queue/scheduler", "none [bfq]")
+        .with(crate::cli::huge_pages::THP_MODE_FILE, "[always] never")
+        .with("/proc/swaps", "Filename\n/swap\n");
+    let (advice, root) = (host.advice(""), host.0.path().display());
+    // These commands would change the real host.
+    let only_writes =
+        |line: &&str| !["systemctl ", "sysctl ", "udevadm ", "systemd-"].iter().any(|it| line.starts_with(it));
+    let script =
+        Vec::from_iter(advice.lines().filter_map(|it| it.strip_prefix("#     ")).filter(only_writes)).join("\n");
+    let run = |script: &str| {
+        let done = std::process::Command::new("sh").args(["-ec", script]).output().unwrap();
+        assert!(done.status.success(), "{script}\n{done:?}");
+        String::from_utf8([done.stdout, done.stderr].concat()).unwrap()
+    };
+    run(&script.replace(" /etc/", &format!(" {root}/etc/")));
+    let units = format!("{root}/etc/systemd/system");
+    fs::write(format!("{units}/ringkeeper.service"), "[Service]\nExecStart=/bin/true\n").unwrap();
+    let scripts = run(&format!("sed -n \"s/^ExecStart=-.bin.sh -c '\\(.*\\)'/\\1/p\" {units}/ringkeeper-*.service"));
+    run(&scripts
+        .replace("$$", "$")
+        .replace("/sys/", &format!("{root}/sys/"))
+        .replace("/proc/", &format!("{root}/proc/")));
+    let again = host.advice("");
+    assert!(
+        ["governor.service", "interrupts.service"].iter().all(|it| advice.contains(it) && !again.contains(it)),
+        "{again}"
+    );
+    for (tool, arguments) in [
+        ("systemd-analyze", format!("verify --man=no {units}/*.service 2>&1 | {{ ! grep ringkeeper; }}")),
+        ("systemd-tmpfiles", format!("--root={root} --create")),
+    ] {
+        match run(&format!("command -v {tool} || :")).is_empty() {
+            true => eprintln!("SKIPPED: the syntax of tune's files: {tool} is not installed"),
+            false => drop(run(&format!("{tool} {arguments}"))),
+        }
     }
 }
 
@@ -157,12 +266,17 @@ fn two_partitions_share_their_disk() {
 #[test]
 fn a_change_is_named_only_while_the_host_needs_it() {
     for (file, bad, good, change) in [
-        ("/sys/devices/system/cpu/cpu2/cpufreq/scaling_governor", "powersave", "performance", "cpupower -c 2 "),
-        ("/sys/block/vda/queue/scheduler", "none [bfq]", "[none] bfq", "echo none > /sys/block/vda/"),
-        ("/sys/kernel/mm/transparent_hugepage/enabled", "[always] never", "always [never]", "echo madvise"),
+        (
+            "/sys/devices/system/cpu/cpu2/cpufreq/scaling_governor",
+            "powersave",
+            "performance",
+            "for n in 2; do echo performance",
+        ),
+        ("/sys/block/vda/queue/scheduler", "none [bfq]", "[none] bfq", "KERNEL==\"vd*\""),
+        ("/sys/kernel/mm/transparent_hugepage/enabled", "[always] never", "always [never]", "- madvise"),
         ("/proc/sys/kernel/numa_balancing", "1", "0", "numa_balancing=0"),
         ("/proc/sys/net/core/somaxconn", "128", "8192", "somaxconn=4096"),
-        ("/proc/swaps", "Filename\n/swap\n", "Filename\n", "swapoff"),
+        ("/proc/swaps", "Filename\n/swap\n", "Filename\n", "MemorySwapMax=0"),
         ("/proc/712/comm", "irqbalance\n", "sshd\n", "--now irqbalance"),
         ("/proc/self/limits", "Max open files 1024 4096", "Max open files 1024 524288", "LimitNOFILE"),
         ("/proc/self/limits", "Max locked memory 65536", "Max locked memory unlimited", "LimitMEMLOCK"),
@@ -173,11 +287,7 @@ fn a_change_is_named_only_while_the_host_needs_it() {
 }
 
 #[test]
-fn huge_pages_are_offered_where_the_kernel_has_them() {
-    let advice =
-        |switch, lines| Recorded::new("laptop", 0..8).with(crate::cli::huge_pages::THP_MODE_FILE, switch).advice(lines);
-    assert!(advice("[madvise] never", "").contains("\nringkeeper.hugePages=false\n"));
-    assert!(!advice("madvise [never]", "").contains("hugePages"));
-    let wanted = advice("madvise [never]", "ringkeeper.hugePages=true");
-    assert!(wanted.contains("\nringkeeper.hugePages=true\n") && wanted.contains("echo madvise"), "{wanted}");
+fn huge_pages_are_turned_on_in_the_kernel_only_if_they_are_wanted() {
+    let host = Recorded::new("laptop", 0..8).with(crate::cli::huge_pages::THP_MODE_FILE, "madvise [never]");
+    assert_eq!(["", "ringkeeper.hugePages=true"].map(|lines| host.advice(lines).contains("- madvise")), [false, true]);
 }

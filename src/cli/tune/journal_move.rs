@@ -1,0 +1,76 @@
+//! When the journal needs another disk, and the complete steps that move it there under the packaged unit.
+
+use std::path::Path;
+use std::time::Duration;
+
+use ringkeeper_config::Config;
+use ringkeeper_sys::layout::OURS;
+
+use super::fragment::Fragment;
+use super::host::Host;
+use super::lasting::DROP_INS;
+use super::sync::Latency;
+
+const SLOW_SYNC: Duration = Duration::from_millis(10);
+const PACKAGED_ZOO_CFG: &str = "/etc/ringkeeper/zoo.cfg";
+
+pub struct Journal<'a> {
+    /// The present `dataLogDir`.
+    pub dir: &'a str,
+    /// `None`: that of the package.
+    pub zoo_cfg: Option<&'a Path>,
+    /// `None`: that of the package.
+    pub user: Option<&'a str>,
+    /// What `ok-to-stop` calls the server. `None` if it is standalone.
+    pub member: Option<&'a str>,
+}
+
+/// Returns whether this host's journal should move.
+pub fn advise(text: &mut Fragment, host: &Host, config: &Config, latency: Option<&Latency>) -> bool {
+    let why = if latency.is_some_and(|it| it.is_in_memory) {
+        "The journal is on a file system in memory: a power failure loses acknowledged writes. Put dataLogDir on a disk."
+    } else if host.snapshots_share_journal_disk {
+        "Snapshots share the journal's disk, and delay its syncs. Give dataLogDir a disk of its own."
+    } else if latency.is_some_and(|it| it.p99 > SLOW_SYNC) {
+        "Every write waits for a sync, and one in a hundred takes more than 10 ms. Put dataLogDir on a faster disk."
+    } else {
+        return false;
+    };
+    text.paragraph(why);
+    let dir = &config.journal.data_log_dir;
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+    let id = config.ensemble.as_ref().map(|it| it.own.id.to_string());
+    // systemd shows no user for a unit that runs as root.
+    let user = host.unit.get("User").map(|user| if user.is_empty() { "root" } else { user });
+    steps(
+        text,
+        &Journal { dir: &dir.to_string_lossy(), zoo_cfg: host.zoo_cfg.as_deref(), user, member: id.as_deref() },
+    );
+    true
+}
+
+pub fn steps(text: &mut Fragment, journal: &Journal<'_>) {
+    let usual = "/var/lib/ringkeeper-log";
+    let new = if Path::new(journal.dir).starts_with(usual) { "/var/lib/ringkeeper-journal" } else { usual };
+    let (old, user) = (quoted(journal.dir), quoted(journal.user.unwrap_or("ringkeeper")));
+    let zoo_cfg = journal.zoo_cfg.map_or(PACKAGED_ZOO_CFG.into(), |file| quoted(&file.to_string_lossy()));
+    text.sentence(format!("Mount the new disk at {new}, and add it to /etc/fstab."));
+    text.sentence(
+        "Then run these commands as root. They are for the packaged unit, which may write only where it is told.",
+    );
+    text.step(format!("install -d -m 700 -o {user} {new} {new}/{OURS}"));
+    text.step(format!("mkdir -p {DROP_INS}"));
+    text.step(format!(
+        "printf '%s\\n' '[Unit]' RequiresMountsFor={new} '[Service]' ReadWritePaths={new} >{DROP_INS}/journal.conf"
+    ));
+    text.step("systemctl daemon-reload");
+    let ask = journal.member.map(|id| format!("ringkeeper ok-to-stop {} --wait && ", quoted(id))).unwrap_or_default();
+    // Chained, so that a pasted block never moves the files of a server that still runs.
+    text.step(format!("{ask}systemctl stop ringkeeper && mv {old}/{OURS}/journal.* {new}/{OURS}/ &&"));
+    text.step(format!("printf '\\ndataLogDir=%s\\n' {new} >>{zoo_cfg} && systemctl start ringkeeper"));
+}
+
+fn quoted(word: &str) -> String {
+    // The only character that cannot be quoted is NUL.
+    shlex::try_quote(&word.replace('\0', "")).map(String::from).unwrap_or_default()
+}

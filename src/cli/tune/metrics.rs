@@ -1,0 +1,48 @@
+//! Reads the values out of one scrape of `/metrics`.
+
+use std::collections::BTreeMap;
+
+/// The values by their series, which is the name with its labels, as the server writes it.
+pub struct Scrape<'a>(BTreeMap<&'a str, f64>);
+
+impl<'a> Scrape<'a> {
+    pub fn parse(text: &'a str) -> Scrape<'a> {
+        let sample = |line: &'a str| {
+            let (series, value) = line.rsplit_once(' ')?;
+            Some((series, value.parse().ok().filter(|it: &f64| it.is_finite())?))
+        };
+        Scrape(text.lines().filter(|line| !line.starts_with('#')).filter_map(sample).collect())
+    }
+
+    pub fn get(&self, series: &str) -> Option<f64> {
+        self.0.get(series).copied()
+    }
+
+    /// Each value of a metric's first label, with the sample.
+    pub fn by_label(&self, name: &str, label: &str) -> Vec<(&'a str, f64)> {
+        let start = format!("{name}{{{label}=\"");
+        let labelled =
+            |(series, value): (&&'a str, &f64)| Some((series.strip_prefix(&start)?.split_once('"')?.0, *value));
+        self.0.iter().filter_map(labelled).collect()
+    }
+}
+
+/// Two scrapes of one server.
+pub struct Interval<'a> {
+    pub before: Scrape<'a>,
+    pub after: Scrape<'a>,
+}
+
+impl Interval<'_> {
+    /// How much a counter has grown. `None` if the server lacks it, or `srst` has reset it.
+    pub fn growth(&self, series: &str) -> Option<f64> {
+        // A series may be left out until it has a value.
+        Some(self.after.get(series)? - self.before.get(series).unwrap_or(0.0)).filter(|it| *it >= 0.0)
+    }
+
+    /// The mean of the new values of a summary or a histogram. `labels` includes the braces.
+    pub fn mean(&self, name: &str, labels: &str) -> Option<f64> {
+        let count = self.growth(&format!("{name}_count{labels}")).filter(|it| *it > 0.0)?;
+        Some(self.growth(&format!("{name}_sum{labels}"))? / count)
+    }
+}
