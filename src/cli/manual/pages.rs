@@ -92,6 +92,9 @@ fn tuning() -> String {
 
 /// The topic that a link leads to; `None` if it leads out of the manual.
 pub fn topic_of(link: &str) -> Option<&str> {
+    if link.contains("tuning/README.md") {
+        return Some("tuning");
+    }
     link.split('#').next()?.rsplit('/').next()?.strip_suffix(".md").filter(|_| !link.contains("://"))
 }
 

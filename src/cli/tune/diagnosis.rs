@@ -10,14 +10,16 @@ pub const EARLY_COMMIT_KEY: &str = "ringkeeper.earlyCommit";
 
 /// Fewer writes than this may be only those of sessions that open or close.
 const WRITES_MIN: f64 = 5.0;
+/// Even so few writes count if they take this long together, because a very slow server completes no more.
+const WAITED_MIN: f64 = 500.0;
 /// A cause matters if it takes this fraction of a write.
 const SHARE_MIN: f64 = 0.25;
 /// A shorter stage or sync is not worth new hardware, or a change to the clients.
 const SLOW: f64 = 1.0;
 /// Below this round trip, a follower does not commit early.
 const FAR: f64 = 0.5;
-/// A ping waits for the turns of both members. So many turns of each are not counted as distance.
-const TURNS_PER_PING: f64 = 3.0;
+/// The replica times syncs and pings, so they include the wait for its turns. So many turns are put down to that.
+const TURNS_WAITED: f64 = 3.0;
 const BUSY: f64 = 0.7;
 const WITHOUT_CPU: f64 = 0.1;
 const SLOW_WAKE_UP: f64 = 0.1;
@@ -73,7 +75,8 @@ pub fn diagnose(members: &[Member]) -> Diagnosis<'_> {
     }
     if let Some(writes) = diagnosis.writes {
         let is_spare = |it: &&Member| {
-            it.sync.is_some_and(|sync| sync >= SLOW.max(2.0 * writes.mean())) && !diagnosis.names(Cause::SlowDisk, it)
+            it.sync.is_some_and(|sync| sync >= (SLOW + queueing(it)).max(2.0 * writes.mean()))
+                && !diagnosis.names(Cause::SlowDisk, it)
         };
         diagnosis.spare_slow_disks = quorum.voters.iter().copied().filter(is_spare).collect();
     }
@@ -86,7 +89,13 @@ fn all_writes(members: &[Member]) -> Option<Writes> {
     let each = || members.iter().filter_map(|it| it.writes);
     let count: f64 = each().map(|it| it.count).sum();
     let stages = Stage::ALL.map(|stage| each().map(|it| it.count * it.stage(stage)).sum::<f64>() / count);
-    Some(Writes { count, stages }).filter(|it| count >= WRITES_MIN && it.mean() > 0.0)
+    Some(Writes { count, stages })
+        .filter(|it| count >= WRITES_MIN && it.mean() > 0.0 || count * it.mean() >= WAITED_MIN)
+}
+
+/// How much of a sync or a round trip may be only the wait for this member's replica.
+fn queueing(member: &Member) -> f64 {
+    member.executors.iter().find(|it| it.has_replica()).map_or(0.0, |it| TURNS_WAITED * it.turn)
 }
 
 /// Which voters a commit waits for.
@@ -121,9 +130,8 @@ impl<'a> Quorum<'a> {
 
     /// The member's round trip to the leader, or 0 if it is short, or if busy threads explain it.
     fn distance(&self, member: &Member) -> f64 {
-        let turn = |it: &Member| it.executors.iter().find(|it| it.has_replica()).map_or(0.0, |it| it.turn);
-        let queueing = TURNS_PER_PING * (turn(member) + self.leader.map_or(0.0, turn));
-        self.round_trip(member).filter(|trip| *trip >= FAR + queueing).unwrap_or(0.0)
+        let far = FAR + queueing(member) + self.leader.map_or(0.0, queueing);
+        self.round_trip(member).filter(|trip| *trip >= far).unwrap_or(0.0)
     }
 
     /// The voter whose acknowledgement completes the quorum, and those that are slower.
@@ -157,12 +165,14 @@ impl<'a> Diagnosis<'a> {
 
     fn disks(&mut self, member: &'a Member, writes: &Writes, quorum: &Quorum<'a>) {
         let (own, mean) = (writes.stage(Stage::Disk), writes.mean());
-        if own >= SLOW.max(SHARE_MIN * mean) && member.sync.is_none_or(|sync| sync + SLOW >= SHARE_MIN * own) {
+        if own >= (SLOW + queueing(member)).max(SHARE_MIN * mean)
+            && member.sync.is_none_or(|sync| sync + SLOW >= SHARE_MIN * own)
+        {
             self.add(Cause::SlowDisk, member, own / mean);
         }
         // Under load, a write waits for the sync in progress, and then for its own.
         let share = |it: &Member| {
-            let sync = it.sync.filter(|sync| *sync >= SLOW)?;
+            let sync = it.sync.filter(|sync| *sync >= SLOW + queueing(it))?;
             Some((2.0 * sync).min(own + writes.stage(Stage::Quorum)) / mean).filter(|it| *it >= SHARE_MIN)
         };
         let late = quorum.last_needed_and_slower();
@@ -189,7 +199,9 @@ impl<'a> Diagnosis<'a> {
             && member.number("observerMasterPort") == 0
             && leader.stages_are_known();
         let is_set = |it: &Member| it.setting_is(EARLY_COMMIT_KEY, true);
-        let commits_early = can_commit_early && is_set(member) && is_set(leader);
+        // The settings of other hosts are often hidden, but early commit also shows in a write that takes only one trip.
+        let takes_one_trip = writes.stage(Stage::Quorum) < own_trip + quorum_trip / 2.0;
+        let commits_early = can_commit_early && (is_set(member) && is_set(leader) || takes_one_trip);
         let mut has_remedy = can_commit_early && !commits_early;
         if has_remedy {
             let lacking = quorum.listed.iter().filter(|it| !is_set(it) && it.stages_are_known());

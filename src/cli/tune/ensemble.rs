@@ -33,11 +33,14 @@ pub fn report(members: &[Member], duration: Duration) -> Fragment {
     if diagnosis.findings.is_empty() {
         return text;
     }
-    for member in members.iter().filter(|it| it.stages_are_known()) {
-        if let Some(why) = &member.settings_gap {
-            text.paragraph(format!("The settings of server {} cannot be read: {why}", member.name));
-            text.sentence("So a change above may be made there already. An administrator's login shows the settings.");
-        }
+    let measured = members.iter().filter(|it| it.stages_are_known());
+    let hidden =
+        Vec::from_iter(measured.filter_map(|it| Some(format!("server {}: {}", it.name, it.settings_gap.as_ref()?))));
+    if !hidden.is_empty() {
+        text.paragraph(
+            "The settings of these servers cannot be read. Check that a setting above is not there already.",
+        );
+        hidden.iter().for_each(|why| text.item(why));
     }
     text.paragraph(
         "Make one change at a time. Run `ringkeeper bench --save FILE` before it, and `--baseline FILE` after it.",

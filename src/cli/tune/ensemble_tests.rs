@@ -56,6 +56,7 @@ fn idle_fast_and_unexplained_ensembles_each_say_so() {
     for (measured, words) in [
         (None, "no writes to judge by"),
         (writes(2.0, 90.0, 0.0), "`ringkeeper bench`"),
+        (writes(2.0, 0.2, 900.0), "longest stage is quorum"),
         (writes(900.0, 0.2, 0.1), "Nothing stands out"),
         (writes(900.0, 0.2, 50.0), "No measured disk, round trip or CPU explains that"),
     ] {
@@ -103,6 +104,10 @@ fn early_commit_is_advised_where_it_saves_a_trip_and_is_not_set() {
     set(&mut all[0], EARLY_COMMIT_KEY, "true");
     assert_eq!(causes(&all), ["FarQuorum 1"]);
 
+    let mut unreadable = apart(&[10.0, 10.0]);
+    unreadable[1].writes = writes(200.0, 0.2, 10.3);
+    assert_eq!(causes(&unreadable), ["FarQuorum 1"], "its writes already take only one trip");
+
     let mut near_quorum = apart(&[0.1, 10.0]);
     near_quorum[2].writes = writes(400.0, 0.2, 10.0);
     assert_eq!(causes(&near_quorum), ["FarMember 3"]);
@@ -122,10 +127,11 @@ fn the_follower_that_takes_the_writes_should_lead() {
 }
 
 #[test]
-fn a_round_trip_that_waits_for_a_cpu_is_no_distance() {
+fn round_trips_and_syncs_that_wait_for_a_cpu_are_not_blamed() {
     let mut all = apart(&[4.0, 4.0]);
-    all[1].writes = writes(400.0, 0.2, 8.0);
+    all[1].writes = writes(400.0, 3.0, 8.0);
     for member in &mut all {
+        member.sync = Some(3.0);
         (member.executors[0].without_cpu, member.executors[0].turn) = (0.5, 1.0);
     }
     assert_eq!(causes(&all), ["SharedCpu 1 2 3"]);
@@ -169,6 +175,7 @@ fn scraped(before: &str, after: &str) -> Member {
         is_apache: false,
         release: Some("0.6.0".into()),
         settings: Err("no login".into()),
+        directories: Some(["/data".into(), "/log".into()]),
         scrapes: Ok(([before.into(), after.into()], Duration::from_secs(2))),
     })
 }
@@ -180,6 +187,7 @@ fn only_the_time_between_the_scrapes_counts() {
             "# HELP uptime 1\nuptime {uptime}\nupdatelatency_count {}\nfsynctime{{quantile=\"0.5\"}} NaN\n\
              ringkeeper_write_stage_seconds_count{{stage=\"disk\"}} {count}\n\
              ringkeeper_write_stage_seconds_sum{{stage=\"disk\"}} {disk}\n\
+             ringkeeper_executor_turn_seconds_count{{executor=\"replica\"}} {uptime}\n\
              ringkeeper_executor_busy_seconds_total{{executor=\"replica\"}} {busy}\n",
             count * 10
         )
@@ -187,7 +195,8 @@ fn only_the_time_between_the_scrapes_counts() {
     let member = scraped(&page(9000, 100, 50.0, 7.0), &page(11_000, 104, 51.0, 8.0));
     assert_eq!(member.writes.map(|it| (it.count, it.mean())), Some((40.0, 250.0)));
     assert_eq!(member.executors[0].busy, 0.5);
-    assert!(report(&[member]).contains("settings of server 1 cannot be read: no login"));
+    let text = report(&[member]);
+    assert!(text.contains("server 1: no login") && text.contains("mv /log/ringkeeper/"), "{text}");
     let gap = |before: &str, after: &str| scraped(before, after).gap.unwrap();
     assert!(gap(&page(9000, 100, 50.0, 7.0), &page(800, 104, 51.0, 8.0)).contains("restarted"));
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));

@@ -37,6 +37,10 @@ pub fn advise(text: &mut Fragment, host: &Host, config: &Config, latency: Option
         return false;
     };
     text.paragraph(why);
+    if host.zoo_cfg.is_none() {
+        text.sentence("For the steps, run this command with the server's zoo.cfg.");
+        return true;
+    }
     let dir = &config.journal.data_log_dir;
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
     let id = config.ensemble.as_ref().map(|it| it.own.id.to_string());
@@ -55,17 +59,16 @@ pub fn steps(text: &mut Fragment, journal: &Journal<'_>) {
     let (old, user) = (quoted(journal.dir), quoted(journal.user.unwrap_or("ringkeeper")));
     let zoo_cfg = journal.zoo_cfg.map_or(PACKAGED_ZOO_CFG.into(), |file| quoted(&file.to_string_lossy()));
     text.sentence(format!("Mount the new disk at {new}, and add it to /etc/fstab."));
-    text.sentence(
-        "Then run these commands as root. They are for the packaged unit, which may write only where it is told.",
-    );
-    text.step(format!("install -d -m 700 -o {user} {new} {new}/{OURS}"));
-    text.step(format!("mkdir -p {DROP_INS}"));
+    text.sentence("Then run these commands as root. They assume the packaged unit, and let it write to the new disk.");
+    // Chained, so that a pasted block ends at its first failure, and never moves the files of a running server.
+    text.step(format!("install -d -m 700 -o {user} {new} {new}/{OURS} &&"));
+    text.step(format!("mkdir -p {DROP_INS} &&"));
     text.step(format!(
-        "printf '%s\\n' '[Unit]' RequiresMountsFor={new} '[Service]' ReadWritePaths={new} >{DROP_INS}/journal.conf"
+        "printf '%s\\n' '[Unit]' RequiresMountsFor={new} '[Service]' ReadWritePaths={new} >{DROP_INS}/journal.conf &&"
     ));
-    text.step("systemctl daemon-reload");
+    text.step("systemctl daemon-reload &&");
     let ask = journal.member.map(|id| format!("ringkeeper ok-to-stop {} --wait && ", quoted(id))).unwrap_or_default();
-    // Chained, so that a pasted block never moves the files of a server that still runs.
+
     text.step(format!("{ask}systemctl stop ringkeeper && mv {old}/{OURS}/journal.* {new}/{OURS}/ &&"));
     text.step(format!("printf '\\ndataLogDir=%s\\n' {new} >>{zoo_cfg} && systemctl start ringkeeper"));
 }

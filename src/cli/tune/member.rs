@@ -88,7 +88,7 @@ pub struct Member {
     /// Why the stages of its writes are not known, as the rest of a sentence about the server.
     pub gap: Option<String>,
     pub settings: BTreeMap<String, String>,
-    /// Why `settings` is empty.
+    /// Why `settings` has at most the directories.
     pub settings_gap: Option<String>,
     pub writes: Option<Writes>,
     pub read: Option<f64>,
@@ -121,6 +121,9 @@ impl Member {
             Ok(settings) => member.settings = settings,
             Err(why) => member.settings_gap = Some(why),
         }
+        member.settings.extend(
+            ["dataDir", "dataLogDir"].map(String::from).into_iter().zip(sampled.directories.into_iter().flatten()),
+        );
         member
     }
 

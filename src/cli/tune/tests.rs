@@ -124,7 +124,7 @@ fn a_quota_of_version_1_counts_too() {
 #[test]
 fn the_advice_is_a_configuration_and_ends_when_it_is_followed() {
     for (name, cpus, placed, expected) in [
-        ("laptop", 8, "[0, 2, 3, 4, 6] 1 5,7", "node 0: CPUs 0-7; cores: 4"),
+        ("laptop", 8, "[0, 2, 4, 6, 3] 1 5,7", "node 0: CPUs 0-7; cores: 4"),
         ("two-sockets", 32, "[16, 18, 20, 22, 24] 17 19,21,23,25-31", "09:00.0/msi_irqs); do echo 18,20,22,24 >"),
         ("container", 16, "3 unpinned", "CPU quota: 2.50"),
     ] {
@@ -239,7 +239,7 @@ fn the_host_changes_are_files_that_the_system_accepts() {
 fn isolated_cpus_are_for_the_executors_and_the_journal() {
     let isolate = |affinity| Recorded::new("two-sockets", affinity).with("/sys/devices/system/cpu/isolated", "20-31\n");
     let advice = isolate(0..20).advice("");
-    assert!(advice.contains("spinBeforeParkUs=50") && advice.contains("CPUAffinity=16-22,24,26,28 "), "{advice}");
+    assert!(advice.contains("spinBeforeParkUs=50") && advice.contains("CPUAffinity=16-22,24,26,28\n"), "{advice}");
     assert_eq!(isolate(0..32).placed_by(&advice), "[20, 22, 24, 26, 28] 21 16-19");
     assert_eq!(isolate(0..32).placed("replicationCpu=28 shardCpus=29-31"), "[28, 29, 30, 31] 28 16-19");
     assert_eq!(isolate(0..32).placed(""), isolate(0..20).placed(""), "only named ones are used");

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use ringkeeper_client::http::Transfer;
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{ConnectArgs, Error, Options};
+use ringkeeper_sys::layout::OURS;
 use ringkeeper_wire::base::PeerAddress;
 
-use super::ask::with_hard_timeout;
+use super::ask::{self, with_hard_timeout};
 use super::observe::{Admin, Server, observe};
 use crate::admin::{AdminAddress, Identity};
 use crate::operate::roll::{APACHE, release};
@@ -43,8 +44,10 @@ pub struct Sampled {
     pub is_voter: Option<bool>,
     pub is_apache: bool,
     pub release: Option<String>,
-    /// The effective settings. Only an administrator may read them.
+    /// The effective settings. Only an administrator may read them, and by default only on the server's own host.
     pub settings: Result<BTreeMap<String, String>, String>,
+    /// `dataDir` and `dataLogDir`, which anybody may read.
+    pub directories: Option<[String; 2]>,
     /// The text of both scrapes, and the time between them.
     pub scrapes: Result<([String; 2], Duration), String>,
 }
@@ -68,22 +71,25 @@ pub fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, Str
         return Err(format!("no server answers: {}", printable(&errors.join("; "))));
     }
     let scrape_twice = |server: &Server| {
-        let admin = &server.admin.as_ref().map_err(|why| format!("{why}. {}", crate::OPEN_ADMIN_PORT))?.address;
+        let unknown = |why| format!("{why}. If it has another admin port, add that to --admin.");
+        let admin = &server.admin.as_ref().map_err(unknown)?.address;
         let (before, began) = (scrape(&options, admin)?, Instant::now());
         std::thread::sleep(duration);
         Ok(([before, scrape(&options, admin)?], began.elapsed()))
     };
+    let directories: Vec<_> = at_once(servers, |it| directories(&options, it.admin.as_ref().ok()?));
     let scrapes: Vec<_> = with_progress("measuring", || at_once(servers, scrape_twice));
-    let sampled = |(server, scrapes): (&Server, _)| Sampled {
+    let sampled = |((server, directories), scrapes): ((&Server, _), _)| Sampled {
         name: server.name(),
         state: server.state().to_owned(),
         is_voter: observed.roll.as_ref().map(|roll| roll.view.voters().any(|id| Some(id) == server.id)),
         is_apache: server.version().is_some_and(|it| release(it).0 == APACHE),
         release: server.version().map(|it| release(it).1.to_owned()),
         settings: server.admin.as_ref().map_err(String::clone).and_then(settings),
-        scrapes: why_silent(server).map_or(scrapes, Err),
+        directories,
+        scrapes,
     };
-    Ok(servers.iter().zip(scrapes).map(sampled).collect())
+    Ok(servers.iter().zip(directories).zip(scrapes).map(sampled).collect())
 }
 
 /// `None` if either port of the server answers.
@@ -110,6 +116,12 @@ fn settings(admin: &Admin) -> Result<BTreeMap<String, String>, String> {
     let health = admin.health.as_ref().map_err(String::clone)?;
     let all = health["settings"].as_array().ok_or("its health page lists none")?;
     Ok(all.iter().filter_map(|it| Some((it["key"].as_str()?.to_owned(), it["value"].as_str()?.to_owned()))).collect())
+}
+
+fn directories(options: &Options, admin: &Admin) -> Option<[String; 2]> {
+    let answer = ask::get(options, &admin.address, "/commands/configuration").ok()?;
+    let dir = |key: &str| Some(answer[key].as_str()?.strip_suffix(OURS)?.strip_suffix('/')?.to_owned());
+    Some([dir("data_dir")?, dir("data_log_dir")?])
 }
 
 fn scrape(options: &Options, admin: &AdminAddress) -> Result<String, String> {
