@@ -38,10 +38,11 @@ def test_threads_stay_on_one_node_and_tune_moves_them_to_the_card(tmp_path):
         serve(guest)
         assert threads_and_stop(guest) == ({"replica": "4", "shard0": "5", "shard1": "6", "shard2": "7", "journal": "4-7"}, {"5-7"})
 
-        commands = re.compile(r"#     ((?:for|echo|sysctl) .*)")
+        # The guest has no systemd, so the test runs what the printed unit and sysctl.d file contain.
+        commands = re.compile(r"#     (?:ExecStart=-/bin/sh -c '(.*)'|((?:kernel|net)\..*))")
         assert "Linux 5.10" in advice and "smp_affinity_list" in advice and "numa_balancing=0" in advice
-        for command in commands.findall(advice):
-            guest.run(command)
+        for script, setting in commands.findall(advice):
+            guest.run(script.replace("$$", "$") or f"sysctl -w {setting}")
         assert not commands.findall(guest.run("ringkeeper tune /zoo.cfg"))
 
         guest.run("cd /sys/fs/cgroup; echo +cpu >cgroup.subtree_control; mkdir a; echo 150000 100000 >a/cpu.max; echo $$ >a/cgroup.procs")

@@ -6,6 +6,7 @@ import subprocess
 import urllib.request
 from pathlib import Path
 
+import pytest
 from fixture import servers
 from member import wait_for
 
@@ -57,7 +58,22 @@ def test_tune_changes_nothing_and_a_server_starts_with_its_lines(ensemble, ringk
     assert sorted(server.directory.rglob("*")) == before and re.search(r"a sync takes [\d.]+ ms", server.settings)
     server.data_log = None
     wait_for("it serves", server.launch().serves, 60)
-    assert "\nringkeeper." in ringkeeper("tune", cfg)
+    again = ringkeeper("tune", cfg)
+    assert "\nringkeeper." not in again and "No setting in zoo.cfg needs to change" in again
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("setting", ["dataLogDir={}", "audit.enable=true\nringkeeper.auditFile={}/audit.log"])
+def test_a_directory_that_the_unit_keeps_read_only_is_not_blamed_on_the_disk(ensemble, tmp_path, setting):
+    if subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode != 0:
+        pytest.skip("this machine allows no namespace for mounts")
+    server = ensemble(1, start=False, settings=setting.format(tmp_path) + "\n")[1]
+    for mount, blamed, spared in (f"--bind -o ro {tmp_path}", f"ReadWritePaths={tmp_path} ", "remount"), \
+                                 ("-t tmpfs -o ro none", "remount it writable", "ReadWritePaths"):
+        # As ProtectSystem=strict does, the first mount makes only this process's view read-only.
+        inside = ["unshare", "--mount", "sh", "-ec", f'mount {mount} {tmp_path}; exec env INVOCATION_ID=1 "$@"', "-"]
+        assert server.launch(before=inside).process.wait(60) != 0
+        assert blamed in server.words and spared not in server.words
 
 
 def test_tune_names_what_it_cannot_use(tmp_path):
