@@ -47,7 +47,7 @@ fn read_or(folder: &Path, on_invalid: fn(io::Error) -> io::Result<i64>) -> io::R
                 line.parse().or_else(|_| on_invalid(bad())).map(Some)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error_with_path(error.kind(), error_with_advice(&path, &error))),
+            Err(error) => Err(error_with_path(error.kind(), error_with_advice(path, &error))),
         }
     };
     let current = path(folder, EpochFile::Current);
