@@ -83,7 +83,7 @@ pub struct Options {
     /// sessions, watchers and tails. Ensembles also have idle and fill
     #[arg(long, value_delimiter = ',')]
     pub rows: Vec<String>,
-    /// Measure only these kinds of server [default: all but ringkeeper-epoll; the floor has no ensemble or TLS]
+    /// Measure only these kinds of server [default: all but ringkeeper-epoll; no floor with --ensemble or --tls]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     pub only: Vec<Kind>,
     /// An earlier ringkeeper binary to include in the comparison
@@ -357,7 +357,7 @@ impl Options {
             return Err(format!("--bin or RINGKEEPER_BIN {}: no such file", path.display()));
         }
         if self.kinds().is_empty() {
-            return Err("--only leaves nothing to measure: there is no floor of ensembles or of TLS".into());
+            return Err("--only leaves nothing to measure: --ensemble and --tls do not run the floor".into());
         }
         Ok(())
     }

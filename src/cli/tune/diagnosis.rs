@@ -199,7 +199,7 @@ impl<'a> Diagnosis<'a> {
             && member.number("observerMasterPort") == 0
             && leader.stages_are_known();
         let is_set = |it: &Member| it.setting_is(EARLY_COMMIT_KEY, true);
-        // The settings of other hosts are often hidden, but early commit also shows in a write that takes only one trip.
+        // A write that takes only one trip has nothing to gain from early commit, whatever the settings are.
         let takes_one_trip = writes.stage(Stage::Quorum) < own_trip + quorum_trip / 2.0;
         let commits_early = can_commit_early && (is_set(member) && is_set(leader) || takes_one_trip);
         let mut has_remedy = can_commit_early && !commits_early;

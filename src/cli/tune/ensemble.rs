@@ -33,15 +33,6 @@ pub fn report(members: &[Member], duration: Duration) -> Fragment {
     if diagnosis.findings.is_empty() {
         return text;
     }
-    let measured = members.iter().filter(|it| it.stages_are_known());
-    let hidden =
-        Vec::from_iter(measured.filter_map(|it| Some(format!("server {}: {}", it.name, it.settings_gap.as_ref()?))));
-    if !hidden.is_empty() {
-        text.paragraph(
-            "The settings of these servers cannot be read. Check that a setting above is not there already.",
-        );
-        hidden.iter().for_each(|why| text.item(why));
-    }
     text.paragraph(
         "Make one change at a time. Run `ringkeeper bench --save FILE` before it, and `--baseline FILE` after it.",
     );

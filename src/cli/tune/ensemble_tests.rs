@@ -174,7 +174,7 @@ fn scraped(before: &str, after: &str) -> Member {
         is_voter: Some(true),
         is_apache: false,
         release: Some("0.6.0".into()),
-        settings: Err("no login".into()),
+        settings: Default::default(),
         directories: Some(["/data".into(), "/log".into()]),
         scrapes: Ok(([before.into(), after.into()], Duration::from_secs(2))),
     })
@@ -209,7 +209,7 @@ fn only_the_time_between_the_scrapes_counts() {
 fn text_from_a_server_stays_in_its_comment() {
     let hostile = "x\nclientPort=1\rclientPort=2\u{2028}\x1b[2J'; reboot #";
     let mut all = voters(3);
-    (all[0].writes, all[0].sync, all[0].settings_gap) = (writes(90.0, 20.0, 0.0), Some(19.0), Some(hostile.into()));
+    (all[0].writes, all[0].sync) = (writes(90.0, 20.0, 0.0), Some(19.0));
     (all[0].executors[1].name, all[0].executors[1].without_cpu) = (hostile.into(), 0.5);
     all[2].gap = Some(hostile.into());
     set(&mut all[0], "dataDir", hostile);

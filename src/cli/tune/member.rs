@@ -88,8 +88,6 @@ pub struct Member {
     /// Why the stages of its writes are not known, as the rest of a sentence about the server.
     pub gap: Option<String>,
     pub settings: BTreeMap<String, String>,
-    /// Why `settings` has at most the directories.
-    pub settings_gap: Option<String>,
     pub writes: Option<Writes>,
     pub read: Option<f64>,
     /// The mean time of a journal sync. The server rounds each one down to whole milliseconds.
@@ -107,7 +105,7 @@ impl Member {
             (Some(true), "leader") => Role::Leader,
             (Some(true), _) => Role::Follower,
         };
-        let mut member = Member { name: sampled.name, role, ..Member::default() };
+        let mut member = Member { name: sampled.name, role, settings: sampled.settings, ..Member::default() };
         let (pages, release) = (sampled.scrapes.as_ref(), sampled.release.unwrap_or_default());
         member.gap = match pages {
             _ if sampled.is_apache => Some(format!("runs Apache ZooKeeper {release}, which does not measure stages")),
@@ -117,10 +115,6 @@ impl Member {
                 member.read_from(&interval, time.as_secs_f64(), &release).err()
             }
         };
-        match sampled.settings {
-            Ok(settings) => member.settings = settings,
-            Err(why) => member.settings_gap = Some(why),
-        }
         member.settings.extend(
             ["dataDir", "dataLogDir"].map(String::from).into_iter().zip(sampled.directories.into_iter().flatten()),
         );
@@ -173,7 +167,7 @@ impl Member {
         self.writes.map_or(0.0, |it| it.count)
     }
 
-    /// `None` if it has no value, or the settings are not known.
+    /// `None` if it has no value.
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str).filter(|it| !it.is_empty())
     }

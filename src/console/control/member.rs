@@ -13,6 +13,15 @@ use serde_json::{Map, Value, json};
 
 use super::{Control, Failure, readiness};
 
+/// The settings that `ringkeeper tune` must know, so that it does not advise them again. None is secret or reloadable.
+const TUNING_KEYS: [&str; 5] = [
+    "observerMasterPort",
+    "ringkeeper.earlyCommit",
+    "ringkeeper.leaderPriority",
+    "ringkeeper.pin",
+    "ringkeeper.shardCpus",
+];
+
 #[derive(Deserialize)]
 pub(super) struct MemberQuery {
     session: Option<String>,
@@ -42,6 +51,7 @@ pub(super) async fn show(
     // `ages` holds the age in seconds of the last backups, and of the oldest state in the history.
     let (ensemble, ages) = facts.await?;
     let mechanism = control.config.auth.login.as_ref().map(|login| &login.mechanism);
+    let tuning = control.config.effective.iter().filter(|it| TUNING_KEYS.contains(&it.key.as_str()));
     Ok(Json(json!({
         "ensemble": ensemble.map(|id| id.to_string()),
         "name": control.config.console.name,
@@ -65,5 +75,6 @@ pub(super) async fn show(
         "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),
         "principal": mechanism.and_then(|it| it.keytab()?.principal.as_ref()),
         "has_session": has_session,
+        "tuning": Map::from_iter(tuning.map(|it| (it.key.clone(), it.value.clone().into()))),
     })))
 }

@@ -88,6 +88,8 @@ pub struct Identity {
     /// The members whose data belongs to another ensemble than this server's data.
     pub foreign_members: Vec<ServerId>,
     pub certificate_problems: Vec<String>,
+    /// The settings that affect latency, by key.
+    pub tuning: BTreeMap<String, String>,
     pub login_problems: Vec<String>,
     /// The unique id and the display name of the server's ensemble.
     pub ensemble: Provenance,
@@ -138,6 +140,7 @@ impl Identity {
             foreign_members: items("foreign_members").filter_map(server_id).collect(),
             voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
             certificate_problems: items("certificate_problems").filter_map(text).collect(),
+            tuning: serde_json::from_value(answer["tuning"].clone()).unwrap_or_default(),
             login_problems: items("login_problems").filter_map(text).collect(),
             not_ready_reason: text(&answer["reason"]).filter(|_| answer["ready"] == false),
         }

@@ -44,9 +44,9 @@ pub struct Sampled {
     pub is_voter: Option<bool>,
     pub is_apache: bool,
     pub release: Option<String>,
-    /// The effective settings. Only an administrator may read them, and by default only on the server's own host.
-    pub settings: Result<BTreeMap<String, String>, String>,
-    /// `dataDir` and `dataLogDir`, which anybody may read.
+    /// The effective settings that affect latency.
+    pub settings: BTreeMap<String, String>,
+    /// `dataDir` and `dataLogDir`.
     pub directories: Option<[String; 2]>,
     /// The text of both scrapes, and the time between them.
     pub scrapes: Result<([String; 2], Duration), String>,
@@ -85,7 +85,7 @@ pub fn sample(args: &SampleArgs, duration: Duration) -> Result<Vec<Sampled>, Str
         is_voter: observed.roll.as_ref().map(|roll| roll.view.voters().any(|id| Some(id) == server.id)),
         is_apache: server.version().is_some_and(|it| release(it).0 == APACHE),
         release: server.version().map(|it| release(it).1.to_owned()),
-        settings: server.admin.as_ref().map_err(String::clone).and_then(settings),
+        settings: server.identity().map(|it| it.tuning.clone()).unwrap_or_default(),
         directories,
         scrapes,
     };
@@ -110,12 +110,6 @@ fn client_addresses(options: &Options, admins: &[AdminAddress]) -> Result<Vec<Pe
         }
         found => Ok(found),
     }
-}
-
-fn settings(admin: &Admin) -> Result<BTreeMap<String, String>, String> {
-    let health = admin.health.as_ref().map_err(String::clone)?;
-    let all = health["settings"].as_array().ok_or("its health page lists none")?;
-    Ok(all.iter().filter_map(|it| Some((it["key"].as_str()?.to_owned(), it["value"].as_str()?.to_owned()))).collect())
 }
 
 fn directories(options: &Options, admin: &Admin) -> Option<[String; 2]> {
