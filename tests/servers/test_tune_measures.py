@@ -1,6 +1,8 @@
 """`tune` on running servers: an injected delay appears in the right stage, and gets advice that works."""
 
+import json
 import re
+import urllib.request
 
 import delays
 import pytest
@@ -44,6 +46,15 @@ def test_variables_and_profiles_do_not_make_tune_measure(ensemble, ringkeeper, m
     assert "The servers, measured" in ringkeeper("tune", "--measure", "--duration", "100ms")
     monkeypatch.setenv("RINGKEEPER_PROFILE", "missing")
     assert "The servers, measured" not in ringkeeper("tune", server.cfg)
+
+
+def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble):
+    server = with_admin_ports(ensemble, 1)[1]
+    sources = "".join(it.read_text() for it in (servers.REPOSITORY / "src/cli/tune").glob("*.rs") if "tests" not in it.name)
+    constants = dict(re.findall(r'const (\w+): &str = "(.*)";', sources))
+    read = {constants.get(it, it.strip('"')) for it in re.findall(r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)', sources)}
+    with urllib.request.urlopen(f"http://{server.admin}/member") as answer:
+        assert read - {"dataDir", "dataLogDir"} == set(json.load(answer)["tuning"])
 
 
 def test_a_member_that_is_down_or_runs_apache_is_named(ensemble, ringkeeper):

@@ -159,16 +159,17 @@ impl Comparison {
         for ((name, _), Finding { ours, theirs, ratio, verdict, .. }) in FIGURES.iter().zip(&self.findings) {
             let show = |value: &f64| if *name == "rate" { format!("{value:.0}/s") } else { human_micros(*value) };
             let (ours, theirs) = (show(ours), show(theirs));
-            // A few wild rounds give a bound with dozens of digits.
-            let high = if ratio.high < 1e4 { format!("{:.2}", ratio.high) } else { "any".into() };
-            let interval = format!("{:.2} to {high}", ratio.low);
+            // A small ratio keeps two significant digits. A few wild rounds give a bound with dozens of digits.
+            let digits = (1.0 - ratio.value.log10().floor()).clamp(2.0, 5.0) as usize;
+            let high = if ratio.high < 1e4 { format!("{:.digits$}", ratio.high) } else { "any".into() };
+            let interval = format!("{:.digits$} to {high}", ratio.low);
             let words = match verdict {
                 Verdict::Better => "better",
                 Verdict::Worse => "worse",
                 Verdict::UnequalLoad => "not comparable",
                 Verdict::WithinNoise | Verdict::Mixed => "within the noise",
             };
-            outln!("  {name:<4}  {ours:>left$}  {theirs:>right$}  {:>5.2}  {interval:<13}  {words}", ratio.value);
+            outln!("  {name:<4}  {ours:>left$}  {theirs:>right$}  {:>5.digits$}  {interval:<13}  {words}", ratio.value);
         }
         match self.verdict {
             Verdict::Better => outln!("verdict: {server} is better than {reference}"),

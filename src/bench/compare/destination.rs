@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use ringkeeper_sys::durable::Draft;
@@ -9,6 +10,12 @@ use ringkeeper_sys::durable::Draft;
 pub struct Destination {
     /// Without symbolic links, so that the rename replaces the file and not a link to it.
     path: PathBuf,
+}
+
+/// Whether standard output or standard error goes to this file. Replacing it would lose what is printed.
+fn is_own_output(file: &fs::Metadata) -> bool {
+    let outputs = [rustix::fs::fstat(io::stdout()), rustix::fs::fstat(io::stderr())];
+    outputs.iter().flatten().any(|it| (it.st_dev, it.st_ino) == (file.dev(), file.ino()))
 }
 
 impl Destination {
@@ -21,6 +28,7 @@ impl Destination {
         let text = path.to_string_lossy();
         let names_directory = matches!(text.rsplit('/').next(), Some("" | "." | ".."));
         let path = match fs::metadata(path) {
+            Ok(file) if is_own_output(&file) => return Err(io::Error::other("this command prints to it")),
             // A rename would ignore that the file is read-only.
             Ok(file) if file.is_file() => {
                 OpenOptions::new().write(true).open(path).and_then(|_| path.canonicalize())?

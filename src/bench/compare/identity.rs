@@ -71,8 +71,8 @@ fn checksum(spec: &Spec) -> Result<String, String> {
 /// A phrase for each option that differs.
 pub fn differences(then: &Identity, now: &Identity) -> Vec<String> {
     let show = |value: Option<&Value>| match value {
-        None | Some(Value::Null) => "not used".to_owned(),
-        Some(Value::Bool(true)) => "used".to_owned(),
+        None | Some(Value::Null) => "unset".to_owned(),
+        Some(Value::Bool(true)) => "set".to_owned(),
         Some(Value::String(text)) => text.clone(),
         // Tools such as jq rewrite 10.0 as 10.
         Some(other) => other.as_f64().map_or_else(|| other.to_string(), |number| number.to_string()),

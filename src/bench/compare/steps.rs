@@ -9,7 +9,8 @@ pub const P99: [&str; 2] = ["/reads/p99_us", "/writes/p99_us"];
 
 /// A rate is not held if more than this fraction of the requests could not be sent.
 const UNSENT_MAX: f64 = 0.01;
-/// A rate is not held if the median latency exceeds this limit.
+/// A rate is not held either if any request could not be sent, and the median latency exceeds this limit. A long
+/// latency alone proves nothing, because the servers may be far away.
 const MEDIAN_MAX_US: f64 = 100_000.0;
 
 /// The rates in rising order, beginning with `lowest`. `servers` has the highest rate of each set of servers, slowest
@@ -35,7 +36,8 @@ fn two_digits(rate: f64) -> f64 {
 /// Whether the servers kept up with `rate`. `None` if every round failed.
 pub fn is_held(reports: &Reports, rate: f64) -> Option<bool> {
     let due = rate * reports.median("/seconds")?;
-    Some(reports.median("/unsent")? <= UNSENT_MAX * due && reports.median("/all/p50_us")? <= MEDIAN_MAX_US)
+    let unsent_max = if reports.median("/all/p50_us")? <= MEDIAN_MAX_US { UNSENT_MAX * due } else { 0.0 };
+    Some(reports.median("/unsent")? <= unsent_max)
 }
 
 /// The medians of the rounds at `rate`.

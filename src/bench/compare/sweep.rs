@@ -60,7 +60,7 @@ pub fn run(sides: &mut [Side<'_>], options: &CompareArgs, destination: Option<De
         let load = identity::of(args, sides[0].load)?;
         outln!("{}", json!({ "load": load, "rounds": rounds, "sweeps": sweeps, "warnings": warnings }));
     } else {
-        outln!("{title}, medians of {rounds} rounds");
+        outln!("{title}, medians of {rounds} round{}", if rounds == 1 { "" } else { "s" });
         curves.iter().zip(highest).for_each(|(curve, highest)| print(curve, highest));
         warnings.iter().for_each(|warning| outln!("note: {warning}"));
     }

@@ -66,7 +66,7 @@ fn a_damaged_or_later_file_is_refused_with_its_cause() {
 fn each_option_that_shapes_the_load_is_named_and_no_other() {
     let differences = |then, now| identity::differences(&identity_of(then), &identity_of(now)).join("; ");
     assert_eq!(differences("", "--read-ratio 2.5"), "--read-ratio was 10, and is now 2.5");
-    assert_eq!(differences("--zipfian", ""), "--zipfian was used, and is now not used");
+    assert_eq!(differences("--zipfian", ""), "--zipfian was set, and is now unset");
     let options = "--workload=write --connections=3 --outstanding=2 --threads=2 --duration=2s --rate=5 --keys=5 \
         --value-bytes=5 --linearizable --extension=try-remove --beside=big-list --application=lock";
     for option in options.split(' ') {
@@ -215,6 +215,12 @@ fn an_overload_and_a_limiting_generator_are_told_apart() {
     };
     let (overloaded, late) = (reports(21, 5.0, 0.5), reports(20, 150.0, 0.99));
     assert_eq!([&overloaded, &late].map(|it| steps::is_held(it, 1000.0)), [Some(false), Some(true)]);
+    let slow = |unsent| Reports(vec![Some(json!({ "seconds": 2, "unsent": unsent, "all": { "p50_us": 400_000 } }))]);
+    assert_eq!(
+        [0, 1].map(|unsent| steps::is_held(&slow(unsent), 1000.0)),
+        [Some(true), Some(false)],
+        "distance is no overload"
+    );
     assert_eq!([&overloaded, &late].map(Reports::has_late_generator), [false, true]);
     assert_eq!([1, 2].map(|threads| late.has_busy_generator(threads)), [true, false]);
 }

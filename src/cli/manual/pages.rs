@@ -73,14 +73,16 @@ pub fn all() -> Vec<(&'static str, String)> {
     written.chain(reference::pages()).chain([("codes", codes()), ("tuning", tuning())]).collect()
 }
 
-/// The tuning page, followed by the example configurations.
+/// The tuning page, followed by the example of the loop and the example configurations.
 fn tuning() -> String {
     macro_rules! profiles {
         ($($name:literal),*) => {
             concat!($("\n## Profile ", $name, "\n\n```\n", include_str!(concat!("../../../tuning/", $name)), "```\n"),*)
         };
     }
-    include_str!("../../../tuning/tuning.md").to_owned()
+    let readme = include_str!("../../../tuning/README.md");
+    let example = readme.split("\n| to learn").next().unwrap_or(readme).replace("\n#", "\n##");
+    format!("{}\n#{example}", include_str!("../../../tuning/tuning.md"))
         + profiles!(
             "one-core.cfg",
             "two-cores.cfg",

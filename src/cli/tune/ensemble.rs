@@ -65,7 +65,9 @@ fn measurements(text: &mut Fragment, member: &Member, quorum: &Quorum<'_>) {
 fn verdict(text: &mut Fragment, diagnosis: &Diagnosis<'_>) {
     let Some(writes) = diagnosis.writes else {
         text.paragraph("There were no writes to judge by, or too few.");
-        return text.sentence("Measure for longer with --duration, or while `ringkeeper bench` or your clients write.");
+        return text.sentence(
+            "To judge writes, measure for longer with --duration, or while `ringkeeper bench` or your clients write.",
+        );
     };
     let (stage, mean) = (writes.longest_stage(), writes.mean());
     let share = percent(writes.stage(stage) / mean);

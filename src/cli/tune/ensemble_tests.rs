@@ -202,7 +202,7 @@ fn only_the_time_between_the_scrapes_counts() {
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));
     assert!(gap("", "ringkeeper_has_leader 0").contains("no leader"));
     assert!(gap("fsynctime_count 1", "fsynctime_count 2").contains("older release 0.6.0"));
-    assert!(scraped(&page(9000, 100, 50.0, 7.0), &page(11_000, 4, 1.0, 8.0)).writes.is_none(), "after srst");
+    assert!(scraped(&page(9000, 100, 50.0, 7.0), &page(11_000, 4, 1.0, 8.0)).gap.unwrap().contains("srst"));
 }
 
 #[test]

@@ -46,6 +46,12 @@ pub fn advise(host: &Host, config: &Config) -> Result<Advice, ConfigError> {
     let (wanted, present_cpus) = (cpus_of(&best).filter(|_| !is_lent), present.as_ref().ok().and_then(cpus_of));
     let is_chosen = present.is_ok() && (names_cpus(config) || !config.cores.pin);
     let mut advice = Advice { lines: Vec::new(), remarks: Vec::new(), plan: present.clone().ok() };
+    if let Some(shards) = config.cores.shards.filter(|shards| *shards > host.topology.cpus.len()) {
+        let cpus = host.topology.cpus.len();
+        advice.remarks.push(format!(
+            "{shards} shards take turns on {cpus} CPUs. Remove ringkeeper.shards, or lower it to {cpus}."
+        ));
+    }
     if let Err(error) = &present {
         advice.remarks.push(format!("The thread placement in zoo.cfg does not fit this process: {error}"));
     }

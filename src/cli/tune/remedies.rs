@@ -135,7 +135,9 @@ fn slow_disk(text: &mut Fragment, servers: &[&Member]) {
         text.sentence(format!("Move one journal at a time. These steps are for server {}.", first.name));
     }
     let member = (first.role != Role::Standalone).then_some(&*first.name);
-    let dir = journal_dir(first).unwrap_or("/var/lib/ringkeeper");
+    let Some(dir) = journal_dir(first) else {
+        return text.sentence("For the steps, run `ringkeeper tune ZOO_CFG` on that host.");
+    };
     journal_move::steps(text, &Journal { dir, zoo_cfg: None, user: None, member });
 }
 

@@ -14,12 +14,13 @@ use serde_json::{Map, Value, json};
 use super::{Control, Failure, readiness};
 
 /// The settings that `ringkeeper tune` must know, so that it does not advise them again. None is secret or reloadable.
-const TUNING_KEYS: [&str; 5] = [
+const TUNING_KEYS: [&str; 6] = [
     "observerMasterPort",
     "ringkeeper.earlyCommit",
     "ringkeeper.leaderPriority",
     "ringkeeper.pin",
     "ringkeeper.shardCpus",
+    "ringkeeper.spinBeforeParkUs",
 ];
 
 #[derive(Deserialize)]
