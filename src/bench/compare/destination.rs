@@ -14,8 +14,8 @@ pub struct Destination {
 
 /// Whether standard output or standard error goes to this file. Replacing it would lose what is printed.
 fn is_own_output(file: &fs::Metadata) -> bool {
-    let outputs = [rustix::fs::fstat(io::stdout()), rustix::fs::fstat(io::stderr())];
-    outputs.iter().flatten().any(|it| (it.st_dev, it.st_ino) == (file.dev(), file.ino()))
+    let outputs = ["/proc/self/fd/1", "/proc/self/fd/2"].map(fs::metadata);
+    outputs.iter().flatten().any(|it| (it.dev(), it.ino()) == (file.dev(), file.ino()))
 }
 
 impl Destination {

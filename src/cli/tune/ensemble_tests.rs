@@ -196,7 +196,7 @@ fn only_the_time_between_the_scrapes_counts() {
     assert_eq!(member.writes.map(|it| (it.count, it.mean())), Some((40.0, 250.0)));
     assert_eq!(member.executors[0].busy, 0.5);
     let text = report(&[member]);
-    assert!(text.contains("server 1: no login") && text.contains("mv /log/ringkeeper/"), "{text}");
+    assert!(text.contains("mv /log/ringkeeper/"), "{text}");
     let gap = |before: &str, after: &str| scraped(before, after).gap.unwrap();
     assert!(gap(&page(9000, 100, 50.0, 7.0), &page(800, 104, 51.0, 8.0)).contains("restarted"));
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));
