@@ -81,6 +81,7 @@ fn run(Cli { command, log }: Cli) -> ExitCode {
                 exit_code_of(cli::access::add_user(&args).map_err(|reason| format!("{reason} [RK1207]")))
             }
             Task::Refusals(args) => ringkeeper_tools::access::refusals(&args),
+            Task::Suggest(args) => ringkeeper_tools::access::suggest(&args),
         },
         Command::Status(args) => ringkeeper_tools::status::run(&args),
         Command::Profile(args) => exit_code_of(cli::profile::run(&args).map_err(|reason| format!("{reason} [RK6051]"))),

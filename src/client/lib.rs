@@ -29,6 +29,8 @@ mod diagnosis;
 mod dial;
 mod driver;
 mod error;
+#[doc(hidden)]
+pub mod evidence;
 mod extensions;
 mod handle;
 #[doc(hidden)]

@@ -29,6 +29,7 @@ pub const LIVE_KEYS: &[&str] = &[
     "maxSessionTimeout",
     "minSessionTimeout",
     "request_throttle_max_requests",
+    "ringkeeper.accessCandidateFile",
     "ringkeeper.accessFile",
     "ringkeeper.accessMode",
     "ringkeeper.clientMemoryMb",
@@ -116,10 +117,11 @@ impl Config {
         }
         // The access rules come from a file of their own, and are compared and copied separately.
         let rules = access::reload::take(&mut config, new)?;
+        let candidate = access::reload::take_candidate(&mut config, new);
         let taken = taken.iter().map(|key| format!("{key}={} (was {})", new.value(key), self.value(key)));
         Ok(Reloaded {
             config,
-            taken: taken.chain(rules).collect(),
+            taken: taken.chain(rules).chain(candidate).collect(),
             waiting: waiting.into_iter().map(str::to_owned).collect(),
         })
     }
@@ -185,8 +187,8 @@ mod tests {
     #[test]
     fn a_live_key_has_the_effect_that_it_has_at_a_start() {
         let running = Config::default_for_dev();
-        // The access file needs a file, and has tests of its own.
-        for key in LIVE_KEYS.iter().filter(|key| **key != access::FILE_KEY) {
+        // The access files need a file, and have tests of their own.
+        for key in LIVE_KEYS.iter().filter(|key| ![access::FILE_KEY, access::CANDIDATE_KEY].contains(key)) {
             let mut tried = ["7000", "0.5", "true", "false", "debug", "mntr", "QuotaExceeded", "/a", "report"]
                 .into_iter()
                 .filter_map(|value| with(key, value));

@@ -58,6 +58,11 @@ pub struct ServerConfig {
     pub access_rules: Option<Arc<AccessRules>>,
     /// Whether violations of the access rules are refused or only reported.
     pub access_mode: AccessMode,
+    /// A second access file, which is only reported on. `candidate_rules` holds its parsed contents.
+    #[doc(hidden)]
+    pub candidate_file: Option<PathBuf>,
+    #[doc(hidden)]
+    pub candidate_rules: Option<Arc<AccessRules>>,
 }
 
 impl Default for ServerConfig {
@@ -84,6 +89,8 @@ impl Default for ServerConfig {
             has_subtrees_table: false,
             access_rules: None,
             access_mode: AccessMode::default(),
+            candidate_file: None,
+            candidate_rules: None,
         }
     }
 }

@@ -80,6 +80,7 @@ const CHECKS: &[Check] = &[
     ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Do not restart any member. Correct the key store or the trust store."),
     ("Logins", Level::Bad, |it| Some((true, logins::failing_logins(&it.report.replica.host)?)), "RingkeeperLoginsFail", "The log gives the reason for each failed login."),
     ("Kerberos tickets", Level::Bad, |it| Some((true, logins::failing_renewal(&it.report.replica.host)?)), "RingkeeperTicketRenewalFails", "Do not restart any member. Check the KDC and the keytab."),
+    ("Files on disk", Level::Warning, files_on_disk, "RingkeeperConfigurationNotInForce", "Run `ringkeeper check-config` on the zoo.cfg of that server, and correct any error. Then send SIGHUP, or restart the server."),
     ("Clocks", Level::Warning, clocks, "RingkeeperClocksDiffer", "Check the time service on each host."),
 ];
 
@@ -240,6 +241,13 @@ fn certificate_trust(observed: &Observations<'_>) -> CheckResult {
     host.gauges.iter().any(|it| it.0 == "certificate_problems").then(|| match &host.certificate_problems[..] {
         [] => (false, "no handshake between members is known to fail".to_owned()),
         problems => (true, problems.join("; ")),
+    })
+}
+
+fn files_on_disk(observed: &Observations<'_>) -> CheckResult {
+    Some(match &observed.report.replica.host.configuration_differences[..] {
+        [] => (false, "they are the configuration in force".to_owned()),
+        differences => (true, format!("they are not the configuration in force: {}", differences.join("; "))),
     })
 }
 

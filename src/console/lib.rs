@@ -18,7 +18,7 @@
 //!   query.rs     threads and memory limits for history queries; purge_throttle.rs slows listings for a purge
 //!
 //!   what the pages show: ensemble, timeline, znodes, search, watchers, locks, clients, holdings, activity, hot_paths,
-//!   charts, past (the history of the znodes), health, refusals, manual
+//!   charts, past (the history of the znodes), health, refusals, evidence, manual
 //! ```
 //!
 //! Session ids, server ids and zxids are strings in JSON: a browser's numbers have only 53 bits.
@@ -34,6 +34,7 @@ mod clients;
 pub mod control;
 mod end_session;
 mod ensemble;
+mod evidence;
 mod gate;
 mod health;
 mod holdings;

@@ -1,41 +1,49 @@
 //! Lists the clients that the access rules have refused, or would refuse in report mode.
 //! `/api/refusals` serves the console's page. `/access/refusals` serves `ringkeeper access refusals` in every console
 //! mode.
-//!
-//! *Access rules* restrict whole subtrees, in addition to the znodes' ACLs. In *report mode* they allow everything, and
-//! only record what they would refuse.
 
 use std::collections::BTreeSet;
 use std::iter::successors;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::request::Parts;
-use ringkeeper_client::refusals::{EnsembleTable, MemberTable, Row, merge};
-use ringkeeper_state::access::{Action, Refusal, Requester};
+use ringkeeper_client::refusals::{EnsembleTable, MemberTable, PathRow, Row, merge};
+use ringkeeper_state::access::{AccessRules, Action, Enforcer, Recorded, Refusal, RefusalTable, Requester};
 use ringkeeper_state::tree::ZnodeKind;
-use ringkeeper_wire::base::{limits, path};
+use ringkeeper_wire::base::{Perms, limits, path};
 use serde_json::json;
 
 use super::user::User;
 use super::{Answer, compute};
-use crate::control::access::Recording;
+use crate::control::access::{CallerAccess, Recording};
 use crate::control::{Authorised, Control, Failure};
 
-/// Finds container and TTL znodes above a subtree that has a rule, so that the operator can be warned.
+/// The znodes that an application needs, but may be unable to create: the ancestors of a listed subtree, and the top of
+/// one that has a reader without the permission to create. Ancestors that anybody may create are left out.
+fn needed_znodes(rules: &AccessRules) -> impl Iterator<Item = &str> {
+    let ancestors = rules.subtrees().flat_map(|(top, _)| successors(path::parent(top), |it| path::parent(it)));
+    let has_mere_reader = |(_, entries): &(&str, &[ringkeeper_wire::base::Acl])| {
+        let creators = BTreeSet::from_iter(entries.iter().filter(|it| it.perms & Perms::CREATE != 0).map(|it| &it.id));
+        entries.iter().any(|it| it.perms & Perms::READ != 0 && !creators.contains(&it.id))
+    };
+    let anonymous = Requester { ids: &[], address: Ipv4Addr::UNSPECIFIED.into() };
+    let tops = rules.subtrees().filter(has_mere_reader).map(|(top, _)| top);
+    ancestors.chain(tops).filter(move |it| rules.decide(&anonymous, Action::Create, it.as_bytes()).is_err())
+}
+
+/// Finds container and TTL znodes that an application may be unable to create again, so that the operator can be warned.
 ///
 /// Suppose that a rule gives `/apps/a` to one client, and that `/apps` is a container. The server deletes `/apps` once
-/// it is empty. The client may then lack the permission to create `/apps` again. Report mode would not show this in
-/// advance, because nothing is refused while `/apps` exists. Ancestors that anybody may create are not listed.
+/// it is empty. The client may then lack the permission to create `/apps` again. No refusal shows this in advance,
+/// because nothing is refused while `/apps` exists.
 async fn transient_parents(control: &Control) -> Result<Vec<String>, Failure> {
     let Some(enforcer) = control.enforcer().await? else { return Ok(Vec::new()) };
     let parents = compute(move || {
-        let ancestors =
-            enforcer.rules.subtrees().flat_map(|(top, _)| successors(path::parent(top), |it| path::parent(it)));
-        let anonymous = Requester { ids: &[], address: Ipv4Addr::UNSPECIFIED.into() };
-        let is_restricted = |it: &&str| enforcer.rules.decide(&anonymous, Action::Create, it.as_bytes()).is_err();
-        Vec::from_iter(BTreeSet::from_iter(ancestors).into_iter().filter(is_restricted).map(str::to_owned))
+        let needed = BTreeSet::from_iter(enforcer.files().flat_map(|file| needed_znodes(&file.rules)));
+        Vec::from_iter(needed.into_iter().map(str::to_owned))
     });
     let mut found = Vec::new();
     for batch in parents.await.chunks(limits::CONSOLE_SLICE as usize) {
@@ -51,29 +59,88 @@ async fn transient_parents(control: &Control) -> Result<Vec<String>, Failure> {
     Ok(found)
 }
 
-/// This member's refusals. Each shard (a state machine that serves a share of the clients) counts them in its own
-/// `enforcer`, so the tables are merged. `unlisted` counts the refusals that have no row.
-async fn own_table(control: &Control) -> Result<MemberTable, Failure> {
-    let enforcers = control.machines.shards(|shard, _, _| shard.enforcer()).await?;
-    let transient_parents = transient_parents(control).await?;
-    let row = |Refusal { identity, address, subtree, permission, count }| Row {
-        identity,
-        address: address.to_string(),
-        subtree,
-        permission: permission.to_owned(),
-        count,
+/// The rules of one file, and what each shard has recorded under them.
+pub(crate) struct FileTables {
+    pub rules: Arc<AccessRules>,
+    pub of_shards: Vec<RefusalTable>,
+}
+
+#[derive(Default)]
+pub(crate) struct Tables {
+    pub present: Option<FileTables>,
+    pub mode: &'static str,
+    pub candidate: Option<FileTables>,
+}
+
+impl Tables {
+    pub async fn of(control: &Control) -> Result<Tables, Failure> {
+        let enforcers = control.machines.shards(|shard, _, _| shard.enforcer()).await?;
+        let tables = compute(move || {
+            let Some(Some(first)) = enforcers.first() else { return Tables::default() };
+            let tables = |file: fn(&Enforcer) -> Option<&Recorded>| {
+                let rules = file(first)?.rules.clone();
+                // During a reload, some shards still have the previous rules.
+                let current = enforcers.iter().flatten().filter_map(|it| file(it)).filter(|it| it.rules == rules);
+                let of_shards = current.map(Recorded::table).collect();
+                Some(FileTables { rules, of_shards })
+            };
+            let (present, candidate) = (tables(|it| it.present.as_deref()), tables(|it| it.candidate.as_deref()));
+            Tables { present, mode: first.mode.name(), candidate }
+        });
+        Ok(tables.await)
+    }
+}
+
+pub(crate) fn path_rows(refusal: &Refusal) -> Vec<PathRow> {
+    let paths = refusal.paths.as_slice().iter().map(|it| PathRow {
+        path: it.path.clone(),
+        is_subtree: it.is_subtree,
+        operations: it.actions().map(|action| action.name().to_owned()).collect(),
+        count: it.count,
+    });
+    paths.collect()
+}
+
+/// The merged rows of one file, and the number of refusals that have no row.
+fn rows_of(file: Option<&FileTables>) -> (Vec<Row>, u64) {
+    let row = |it: &Refusal| Row {
+        identity: it.identity.clone(),
+        address: it.address.to_string(),
+        subtree: it.subtree.clone(),
+        permission: it.permission.to_owned(),
+        count: it.count,
+        paths: path_rows(it),
+        first: Some(it.first.0),
+        last: Some(it.last.0),
     };
+    let tables = || file.iter().flat_map(|it| &it.of_shards);
+    (merge(tables().flat_map(|it| &it.rows).map(row)), tables().map(|it| it.unlisted).sum())
+}
+
+/// Removes the paths that the enforced rules hide from the reader of the table.
+fn hide_paths(tables: [&mut Vec<Row>; 2], reader: &CallerAccess) {
+    tables.into_iter().flatten().for_each(|row| row.paths.retain(|it| reader.allows(Action::Read, &it.path)));
+}
+
+async fn own_table(control: &Control, reader: &CallerAccess) -> Result<MemberTable, Failure> {
+    let (tables, transient_parents) = (Tables::of(control).await?, transient_parents(control).await?);
+    let reader = reader.clone();
     let merged = compute(move || {
-        let Some(Some(first)) = enforcers.first() else { return MemberTable::default() };
-        // During a reload, some shards still have the previous rules.
-        let current = enforcers.iter().flatten().filter(|it| it.mode == first.mode && it.rules == first.rules);
-        let tables = Vec::from_iter(current.map(|it| it.table()));
+        let Tables { present, mode, candidate, .. } = &tables;
+        let [(mut refusals, unlisted), (mut candidate_refusals, candidate_unlisted)] =
+            [present, candidate].map(|it| rows_of(it.as_ref()));
+        hide_paths([&mut refusals, &mut candidate_refusals], &reader);
+        let since = present.iter().chain(candidate).flat_map(|it| &it.of_shards).map(|it| it.rules_since.0);
         MemberTable {
-            mode: Some(first.mode.name().to_owned()),
-            fingerprint: Some(first.rules.fingerprint().to_owned()),
+            mode: present.as_ref().map(|_| (*mode).to_owned()),
+            fingerprint: present.as_ref().map(|it| it.rules.fingerprint().to_owned()),
+            candidate: candidate.as_ref().map(|it| it.rules.fingerprint().to_owned()),
+            since: since.max().filter(|it| *it > 0),
             transient_parents,
-            unlisted: tables.iter().map(|it| it.unlisted).sum(),
-            refusals: merge(tables.into_iter().flat_map(|it| it.rows).map(row)),
+            refusals,
+            unlisted,
+            candidate_refusals,
+            candidate_unlisted,
         }
     });
     Ok(merged.await)
@@ -81,13 +148,13 @@ async fn own_table(control: &Control) -> Result<MemberTable, Failure> {
 
 pub(crate) async fn from_cli(State(control): State<Control>, request: Parts) -> Result<Json<MemberTable>, Failure> {
     Authorised::check(&request, &control, Recording::Off).await?;
-    control.require_data_access(&request, &[]).await?;
-    own_table(&control).await.map(Json)
+    let reader = control.require_data_access(&request, &[]).await?;
+    own_table(&control, &reader).await.map(Json)
 }
 
 pub(super) async fn of_this_member(user: User) -> Answer {
     user.require_administrator().await?;
-    let table = own_table(&user.console.control).await?;
+    let table = own_table(&user.console.control, user.access().await?).await?;
     compute(move || user.console.answer_with_member_id(table)).await
 }
 
@@ -97,10 +164,17 @@ pub(super) async fn of_all_members(user: User) -> Answer {
     let gather = async {
         let options = console.peer_options().await?.admin.clone();
         let others = console.ask_others("refusals", options, user.credentials.clone()).await?;
-        let own = (console.member(), Ok(own_table(&console.control).await?));
+        let own = (console.member(), Ok(own_table(&console.control, user.access().await?).await?));
         let others = others.into_iter().map(|(id, table)| (Some(id.to_string()), table));
         Ok(compute(|| EnsembleTable::of([own].into_iter().chain(others))).await)
     };
     let table = console.state.refusals.get_current(user.wants_current, user.credentials.clone(), gather).await?;
-    Ok(Json(compute(move || json!(*table)).await))
+    // The other members have judged the reader by this member's address.
+    let reader = user.access().await?.clone();
+    let visible = compute(move || {
+        let mut table = EnsembleTable::clone(&table);
+        hide_paths([&mut table.refusals, &mut table.candidate_refusals], &reader);
+        json!(table)
+    });
+    Ok(Json(visible.await))
 }

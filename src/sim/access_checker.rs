@@ -13,7 +13,7 @@ use ringkeeper_wire::marks::mark;
 use super::access_model::RuleSet;
 use super::model::Model;
 use super::protocol::{Op, Reply, Slot, slots};
-use super::write_model::{MARSHALLING_ERROR, NO_AUTH, NODE_EXISTS, permits};
+use super::write_model::{MARSHALLING_ERROR, NO_AUTH, NO_NODE, NODE_EXISTS, NOT_EMPTY, permits};
 use crate::failure::{Failure, violation};
 
 const RUNTIME_INCONSISTENCY: i32 = -2;
@@ -57,7 +57,10 @@ impl RuleWindow {
 
     /// Whether the rules explain this error code of a read. Fails if the read had to be refused, and was not.
     pub fn refuses_read(&self, ids: &[Id], op: &Op, error: i32) -> Result<bool, Failure> {
-        if error != NO_AUTH && !self.any(|rules| rules.allows(ids, op)) {
+        // On the way to its subtree, a client may learn that a znode is missing. The caller checks that it is.
+        let shows_absence =
+            |rules: &RuleSet| error == NO_NODE && read_path(op).is_some_and(|it| rules.is_on_the_way(ids, it));
+        if error != NO_AUTH && !self.any(|rules| rules.allows(ids, op) || shows_absence(rules)) {
             return Err(violation!([77], "the access rules forbid {op:?} to {ids:?}"));
         }
         Ok(error == NO_AUTH && self.any(|rules| !rules.allows(ids, op)) && mark("the access rules refuse a read"))
@@ -72,6 +75,17 @@ impl RuleWindow {
         // `visible_parent` is the path to create, if the client may see that znode but neither create nor delete it.
         let path = self.0.iter().find_map(|rules| rules.visible_parent(ids, create))?;
         Some(Op::Multi(vec![Op::Check { path: path.into(), version: -1 }]))
+    }
+}
+
+fn read_path(op: &Op) -> Option<&str> {
+    match op {
+        Op::GetData { path, .. }
+        | Op::GetChildren { path, .. }
+        | Op::Page { path, .. }
+        | Op::GetAllChildrenNumber { path } => Some(path),
+        Op::Keeper(_, op) => read_path(op),
+        _ => None,
     }
 }
 
@@ -129,6 +143,16 @@ impl RefusedWrite<'_> {
                 // The shard must not refuse this createIfNotExists. See `RuleWindow::substitute`.
                 Op::Keeper(502, op) if parent(op).is_some_and(|it| permits(&it.acl, self.ids, Perms::READ)) => None,
                 _ if parent(op).is_some() => Some(NODE_EXISTS),
+                // On the way to its subtree, a client gets the errors that change nothing.
+                Op::Delete { path, .. } | Op::SetData { path, .. } | Op::SetAcl { path, .. }
+                    if rules.is_on_the_way(self.ids, path) =>
+                {
+                    Some(match self.model.node_at(if path.is_empty() { "/" } else { path }, zxid) {
+                        Some(_) if matches!(op, Op::Delete { .. }) => NOT_EMPTY,
+                        None if !rules.grants(self.ids, Perms::CREATE, path) => NO_NODE,
+                        _ => NO_AUTH,
+                    })
+                }
                 _ => Some(NO_AUTH),
             }
         })

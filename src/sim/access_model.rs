@@ -52,13 +52,18 @@ impl RuleSet {
         nearest.is_none_or(|(_, entries)| permits(entries, ids, perms))
     }
 
+    /// Whether the client has any permission in a listed subtree strictly below `path`.
+    pub fn is_on_the_way(&self, ids: &[Id], path: &str) -> bool {
+        self.below(if path.is_empty() { "/" } else { path }).any(|entries| permits(entries, ids, Perms::ALL))
+    }
+
     /// Whether the client may learn that the znode exists.
     fn shows(&self, ids: &[Id], path: &str) -> bool {
         let path = if path.is_empty() { "/" } else { path };
         // The client may read the znode, or has any permission in a subtree below it. Or the znode is the top of a
         // listed subtree, and the client may create it.
         self.grants(ids, Perms::READ, path)
-            || self.below(path).any(|entries| permits(entries, ids, Perms::ALL))
+            || self.is_on_the_way(ids, path)
             || self.subtrees.contains_key(path) && self.grants(ids, Perms::CREATE, path)
     }
 
@@ -75,7 +80,7 @@ impl RuleSet {
             Op::SetAcl { path, .. } => self.grants(ids, Perms::ADMIN, path),
             Op::Reconfig { .. } => self.grants(ids, Perms::WRITE, CONFIG),
             Op::Exists { path, .. } | Op::Check { path, .. } => self.shows(ids, path),
-            Op::GetAcl { path } => self.grants(ids, Perms::READ | Perms::ADMIN, path),
+            Op::GetAcl { path } => self.grants(ids, Perms::READ | Perms::ADMIN, path) || self.is_on_the_way(ids, path),
             Op::GetData { path, .. }
             | Op::GetChildren { path, .. }
             | Op::Page { path, .. }

@@ -19,6 +19,7 @@ use super::quotas::{QUOTA_EXCEEDED, usage_node};
 pub const NO_NODE: i32 = -101;
 pub const NO_AUTH: i32 = -102;
 pub const NODE_EXISTS: i32 = -110;
+pub const NOT_EMPTY: i32 = -111;
 pub const BAD_ARGUMENTS: i32 = -8;
 pub const MARSHALLING_ERROR: i32 = -5;
 pub const UNIMPLEMENTED: i32 = -6;
@@ -54,7 +55,6 @@ pub const NOTHING: Txn<'static> = Txn::Check { path: Cow::Borrowed("/"), version
 /// createIfNotExists.
 fn keeper_write(model: &Model, code: i32, op: &Op, ids: &[Id], extended: bool) -> Result<Vec<Txn<'static>>, i32> {
     const BAD_VERSION: i32 = -103;
-    const NOT_EMPTY: i32 = -111;
     let op = match (code, op) {
         // Sequential creates are not allowed here.
         (502, Op::Create { flags: 2 | 3, .. }) => return Err(BAD_ARGUMENTS),
@@ -150,7 +150,7 @@ fn single(model: &Model, op: &Op, ids: &[Id], extended: bool) -> Result<Txn<'sta
                 Ok(Txn::Delete { path: Cow::Owned(path.clone()), container: false })
             } else {
                 // NotEmpty.
-                Err(-111)
+                Err(NOT_EMPTY)
             }
         }
         Op::SetData { path, data, version } => {

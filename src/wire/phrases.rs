@@ -29,5 +29,8 @@ pub const PLANNED_HANDOVER: &str = "a planned hand-over";
 /// Begins a line of `srvr` about failing SASL logins or Kerberos tickets.
 pub const LOGIN_PROBLEM: &str = "Login problem: ";
 
+/// A line of `srvr`. Anybody may see it, so it has no details.
+pub const NOT_IN_FORCE: &str = "Configuration problem: the files on disk are not in force";
+
 /// Begins the line of `srvr` with the mode and the fingerprint of the access rules.
 pub const ACCESS_RULES: &str = "Access rules: ";

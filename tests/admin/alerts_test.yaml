@@ -353,3 +353,16 @@ tests:
             exp_annotations:
               summary: "bad1 cannot renew its Kerberos tickets for other members."
               runbook: ringkeeper help RingkeeperTicketRenewalFails
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringkeeper_configuration_not_in_force{job="bad", instance="bad1"}', values: "0 1x20"}
+      - {series: 'ringkeeper_configuration_not_in_force{job="good", instance="good1"}', values: "0x8 1x12"}
+    alert_rule_test:
+      - alertname: RingkeeperConfigurationNotInForce
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: bad, instance: bad1}
+            exp_annotations:
+              summary: "The configuration files of bad1 have an error, or wait for a reload or a restart."
+              runbook: ringkeeper help RingkeeperConfigurationNotInForce

@@ -11,7 +11,8 @@ from test_secure_hosts import run_on_hosts
 OPEN_ENSEMBLE = """
 printf '%s\\n' dataDir=/var/lib/ringkeeper tickTime=2000 initLimit=30 syncLimit=30 clientPort=2181 preAllocSize=1024 \\
     server.1=zk1:2888:3888 server.2=zk2:2888:3888 server.3=zk3:2888:3888 admin.enableServer=true \\
-    ringkeeper.consoleAddresses=10.0.0.0/24 ringkeeper.shards=2 ringkeeper.pin=false ringkeeper.leaderTimeoutMs=20000 > zoo.cfg
+    ringkeeper.consoleAddresses=10.0.0.0/24 ringkeeper.shards=2 ringkeeper.pin=false ringkeeper.leaderTimeoutMs=20000 \\
+    ringkeeper.sessionSecret=a-secret-for-tests-that-is-long-enough > zoo.cfg
 ringkeeper super-user super.password zoo.cfg
 for n in 1 2 3; do
     install -o ringkeeper zoo.cfg $HOSTS/zk$n/etc
@@ -48,7 +49,7 @@ def steps() -> list[Command]:
     found, reloads = [Command(OPEN_ENSEMBLE), Command(APPLICATIONS)], 0
     for command in of_test("access", __file__):
         found.append(command)
-        if command.text == "apply":
+        if command.text.startswith("apply "):
             reloads += 1
             found.append(Command(f"until (($(cat $HOSTS/zk?/log | grep -c 'settings reloaded') >= {3 * reloads})); do sleep 0.1; done"))
             found.append(Command("await_work"))

@@ -10,7 +10,7 @@ import signal
 from urllib.parse import urlencode
 
 import pytest
-from desk import Desk
+from desk import SUPER, Desk
 from fixture import servers, wait_for
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoAuthError
@@ -142,7 +142,9 @@ def test_no_route_reveals_or_changes_a_protected_znode(start, connect):
     reload(member, RULES, "report")
     assert reveals(ask(member, "shop", "/api/node", path=VAULT, password="wrong")[1])
     rows = {(it["identity"], it["subtree"], it["permission"]) for it in get(member, None, "/access/refusals")["refusals"]}
-    assert rows == {("digest:shop", None, "login"), ("digest:shop", VAULT, "read")}
+    assert rows >= {("digest:shop", None, "login"), ("digest:shop", VAULT, "read")}
+    # What is still refused survives a reload. So only the earlier requests of these two users may add rows.
+    assert {identity for identity, _, _ in rows} <= {"digest:shop", "digest:vault"}
 
 
 def test_backups_need_every_subtree_and_logins_are_checked(start, tmp_path):
@@ -249,3 +251,78 @@ def test_report_mode_warns_of_a_container_above_a_subtree_and_of_a_monitor_witho
     get(member, None, "/api/health")
     rows = get(member, "ops", "/access/refusals")["refusals"]
     assert {it["permission"] for it in rows if it["identity"] == "anonymous"} == {"read", "admin"}
+
+
+def test_a_container_that_a_reader_cannot_create_again_is_named(start):
+    desk, member = start(1)
+    desk.run("shell", "create", "--container", "/apps", env=login("ops"))
+    reload(member, RULES | {"/pay": ["digest:shop:cdrwa", "digest:ops:r"], "/own": ["digest:shop:cdrwa"]})
+    for path in ("/pay", "/own"):
+        desk.run("shell", "create", "--container", path, env=login("shop"))
+    assert get(member, "ops", "/access/refusals")["transient_parents"] == ["/apps", "/pay"]
+
+
+def test_a_candidate_is_tried_beside_the_enforced_rules_and_the_suggestion_allows_what_was_recorded(start, connect):
+    desk, *members = start(3)
+
+    def install(key, text):
+        for member in members:
+            reloads = member.log.read_text().count("settings reloaded")
+            (file := member.rules.with_suffix(f".{key}")).write_text(text)
+            member.cfg.write_text(re.sub(f"ringkeeper.{key}=.*\n", "", member.cfg.read_text()) + f"ringkeeper.{key}={file}\n")
+            member.process.send_signal(signal.SIGHUP)
+            wait_for("the reload", lambda member=member, reloads=reloads: member.log.read_text().count("settings reloaded") > reloads, 30)
+
+    def work(zk, name):
+        with zk.Lock(f"/new/{name}/lock"):
+            zk.set(f"/new/{name}", VALUE)
+
+    present = members[0].rules.read_text()
+    install("accessFile", present + '"/new" = ["world:anyone:cdrwa"]\n')
+    install("accessCandidateFile", present + '"/new" = []\n')
+    clients = {name: connect(member, name) for name, member in zip(("one", "two", "shop"), members, strict=True)}
+    for name, zk in clients.items():
+        work(zk, name)
+    with pytest.raises(NoAuthError):
+        clients["shop"].get(f"{VAULT}/{NAME}")
+    table = json.loads(desk.run("access", "refusals", "--json", env=SUPER).splitlines()[-1])
+    (row,) = table["refusals"]
+    assert [(it["path"], it["operations"]) for it in row["paths"]] == [(f"{VAULT}/{NAME}", ["read"])] and 0 < row["first"] <= row["last"]
+    assert {it["identity"] for it in table["candidate_refusals"]} == {"digest:one", "digest:two", "digest:shop"}
+    assert NAME not in desk.run("access", "refusals", "--json", env=login("ops")) + members[2].log.read_text()
+    assert "log in as" in desk.run("access", "suggest", env=login("ops"), code=1).lower()
+
+    suggested = re.sub("The file has .*\n", "", desk.run("access", "suggest", env=SUPER))
+    assert 'The present rules have refused "digest:shop" here' in suggested and "/lock" not in suggested
+    install("accessCandidateFile", suggested)
+    assert "would refuse nothing so far" in desk.run("access", "refusals", env=SUPER)
+    install("accessFile", suggested)
+    for name, zk in clients.items():
+        work(zk, name)
+        for other in clients.keys() - {name}:
+            with pytest.raises(NoAuthError):
+                zk.get(f"/new/{other}")
+
+
+def test_files_that_are_not_in_force_are_reported_until_they_are(start):
+    desk, member = start(1)
+    rules, cfg = member.rules.read_text(), member.cfg.read_text()
+
+    def expect(text):
+        metric = f"\nringkeeper_configuration_not_in_force {int(bool(text))}\n".encode()
+        finding = lambda: next(it for it in get(member, "ops", "/api/health")["findings"] if it["title"] == "Files on disk")
+        wait_for(repr(text), lambda: text in finding()["detail"] and metric in ask(member, None, "/metrics")[1], 60)
+
+    member.rules.write_text(rules + '"/more" = []\n')
+    member.cfg.write_text(cfg + "ringkeeper.earlyCommit=true\nmaxClientCnxns=77\n")
+    expect("wait for a reload: maxClientCnxns, access rules; these changes wait for a restart: ringkeeper.earlyCommit")
+    member.rules.write_text(rules + '"/more" = ["digest:hidden-name"]\n')
+    member.process.send_signal(signal.SIGHUP)
+    expect("has an error")
+    for env in (login("ops"), None):
+        said = desk.run("status", env=env)
+        assert "not the configuration in force" in said and NAME not in said
+    member.rules.write_text(rules + '"/more" = []\n')
+    member.cfg.write_text(cfg)
+    member.process.send_signal(signal.SIGHUP)
+    expect("")

@@ -3,6 +3,7 @@
 
 The load has ten reads per write, from 128 connections with 16 requests each, and logs in as a listed digest user.
 SIGHUP adds and removes the rules between rounds, so that both rates come from the same processes.
+With --observe, the rules are a candidate that allows nothing, so that every request is recorded.
 """
 
 import argparse
@@ -30,13 +31,13 @@ def rules():
     return "\n".join(["[users]", *hashes, "[subtrees]", '"/" = []', *subtrees, ""])
 
 
-def set_rules(member, are_on):
-    file = member.directory / "access.toml"
-    file.write_text(rules())
-    line = f"ringkeeper.accessFile={file}\n"
+def set_rules(member, are_on, observes):
+    file, reloads = member.directory / "access.toml", member.log.read_text().count("settings reloaded")
+    file.write_text('[subtrees]\n"/" = []\n' if observes else rules())
+    line = f"ringkeeper.access{'Candidate' * observes}File={file}\n"
     member.cfg.write_text(member.cfg.read_text().replace(line, "") + (line if are_on else ""))
     member.process.send_signal(signal.SIGHUP)
-    wait_for("the reload", lambda: ("Access rules: enforce" in member.word("srvr")) == are_on, 30)
+    wait_for("the reload", lambda: member.log.read_text().count("settings reloaded") > reloads, 30)
 
 
 def bench(ensemble, words):
@@ -53,6 +54,7 @@ def main():
     parser.add_argument("--members", type=int, default=3)
     parser.add_argument("--znodes", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=11)
+    parser.add_argument("--observe", action="store_true")
     options = parser.parse_args()
     ratios = []
     with Ensemble(options.members, prealloc=65536) as ensemble:
@@ -63,10 +65,11 @@ def main():
             counts = {}
             for are_on in (False, True) if number % 2 else (True, False):
                 for member in ensemble.members:
-                    set_rules(member, are_on)
+                    set_rules(member, are_on, options.observe)
                 counts[are_on] = bench(ensemble, f"--keys {options.znodes} --prepared -c 128 -k 16 --warmup 200ms --duration 1500ms")
             ratios.append(counts[True] / counts[False])
-    print(f"with 1,000 rules: {statistics.median(ratios):.2f} of the rate ({min(ratios):.2f} to {max(ratios):.2f}, {len(ratios)} rounds)")
+    title = "while every request is recorded" if options.observe else "with 1,000 rules"
+    print(f"{title}: {statistics.median(ratios):.2f} of the rate ({min(ratios):.2f} to {max(ratios):.2f}, {len(ratios)} rounds)")
 
 
 if __name__ == "__main__":

@@ -225,6 +225,15 @@ groups:
           summary: "{{ $labels.instance }} cannot renew its Kerberos tickets for other members."
           runbook: ringkeeper help RingkeeperTicketRenewalFails
 
+      - alert: RingkeeperConfigurationNotInForce
+        expr: ringkeeper_configuration_not_in_force > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The configuration files of {{ $labels.instance }} have an error, or wait for a reload or a restart."
+          runbook: ringkeeper help RingkeeperConfigurationNotInForce
+
       - alert: RingkeeperZnodeNearMaxBuffer
         expr: max by (job, namespace, kind, path) (ringkeeper_znode_limit_ratio{kind=~"value|listing"}) >= 0.8
         for: 5m

@@ -24,8 +24,17 @@ const JAAS: &str = "java.security.auth.login.config";
 const KRB5: &str = "java.security.krb5.conf";
 
 /// The endings of the settings that name a file which the server reads.
-const FILE_KEY_SUFFIXES: [&str; 8] =
-    [".location", ".passwordPath", "CrlFile", "SecretFile", "accessFile", "dynamicConfigFile", JAAS, KRB5];
+const FILE_KEY_SUFFIXES: [&str; 9] = [
+    ".location",
+    ".passwordPath",
+    "CrlFile",
+    "SecretFile",
+    "accessFile",
+    "accessCandidateFile",
+    "dynamicConfigFile",
+    JAAS,
+    KRB5,
+];
 
 /// Other programs renew the files whose paths begin like this, so a copy would become outdated.
 const SYSTEM_PATHS: [&str; 11] = [

@@ -64,8 +64,10 @@ pub struct TuneArgs {
 impl TuneArgs {
     pub fn config(&self) -> Result<Config, ConfigError> {
         let mut request = self.zoo_cfg.as_ref().map_or_else(Request::without_file, Request::file);
-        // The access file does not matter here, and often only the server's user can read it.
-        request.overrides.push(Setting::new(access::FILE_KEY, "", Place::BuiltIn));
+        // The access files do not matter here, and often only the server's user can read them.
+        request
+            .overrides
+            .extend([access::FILE_KEY, access::CANDIDATE_KEY].map(|key| Setting::new(key, "", Place::BuiltIn)));
         Config::load(&request)
     }
 }

@@ -39,7 +39,7 @@ pub(super) fn warnings(file: &Path, parsed: &Parsed, config: &Config) -> Vec<Con
 }
 
 /// The subtree whose rule keeps an otherwise permitted client from reading `/zookeeper/config`, if there is one.
-fn rule_hiding_config(rules: &AccessRules) -> Option<&str> {
+pub fn rule_hiding_config(rules: &AccessRules) -> Option<&str> {
     let listed = |wanted: &str| rules.subtrees().find(|(path, _)| *path == wanted);
     let (path, entries) = [path::CONFIG, path::ZOOKEEPER, "/"].into_iter().find_map(listed)?;
     let readers = BTreeSet::from_iter(entries.iter().filter(|it| it.perms & Perms::READ != 0).map(|it| &it.id));

@@ -35,6 +35,17 @@ pub(crate) fn take(running: &mut Config, new: &Config) -> Result<Option<String>,
     Ok(Some(format!("access rules: subtrees={new_count} (was {old_count}), users={} (was {})", users[0], users[1])))
 }
 
+/// Gives `running` the candidate rules of `new`. They protect nothing, so any valid file is taken.
+pub(crate) fn take_candidate(running: &mut Config, new: &Config) -> Option<String> {
+    let count = |it: &Config| it.server.candidate_rules.as_ref().map_or(0, |rules| rules.subtrees().len());
+    let line = format!("candidate rules: subtrees={} (was {})", count(new), count(running));
+    running.server.candidate_file.clone_from(&new.server.candidate_file);
+    (running.server.candidate_rules != new.server.candidate_rules).then(|| {
+        running.server.candidate_rules.clone_from(&new.server.candidate_rules);
+        line
+    })
+}
+
 /// A warning that names the subtrees and users that `new` no longer lists.
 pub fn lost_protection(running: &Config, new: &Config) -> Option<String> {
     const LISTED_MAX: usize = 10;

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 
 use ringkeeper_state::tree::auth::DigestAlg;
 use ringkeeper_wire::base::saved;

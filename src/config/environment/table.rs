@@ -36,6 +36,7 @@ pub const VARIABLES: &[(&str, &[&str], Form, &str)] = &[
     ("metricsProvider.httpPort", &["ZOO_PROMETHEUS_METRICS_PORT_NUMBER"], Text, ""),
     ("ringkeeper.logLevel", &["ZOO_LOG_LEVEL"], Level, ""),
     ("ringkeeper.accessFile", &["RINGKEEPER_ACCESS_FILE"], Text, ""),
+    ("ringkeeper.accessCandidateFile", &["RINGKEEPER_ACCESS_CANDIDATE_FILE"], Text, ""),
     ("ringkeeper.accessMode", &["RINGKEEPER_ACCESS_MODE"], Text, ""),
     ("fips-mode", &["ZOO_FIPS_MODE"], Switch, ""),
     ("ssl.clientAuth", &["ZOO_TLS_CLIENT_AUTH"], Text, ""),

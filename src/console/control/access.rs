@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use ringkeeper_state::access::{AccessMode, Action, Enforcer, Requester};
+use ringkeeper_state::access::{Action, Enforcer, Port, Requester};
 use ringkeeper_wire::base::Id;
 
 use super::{Control, Failure, Unanswered};
@@ -27,6 +27,7 @@ pub(crate) enum Recording {
 }
 
 /// One caller's identities, together with the rules that were in effect for its request.
+#[derive(Clone)]
 pub(crate) struct CallerAccess {
     /// `None` without an access file.
     enforcer: Option<Arc<Enforcer>>,
@@ -53,7 +54,7 @@ impl CallerAccess {
 
     /// False without an access file, and in report mode, where refusals are only recorded.
     pub fn is_enforced(&self) -> bool {
-        self.enforcer.as_ref().is_some_and(|it| it.mode == AccessMode::Enforce)
+        self.enforcer.as_ref().is_some_and(|it| it.enforced().is_some())
     }
 
     /// Whether the rules allow the action. A refusal is not recorded, so use this to leave paths out of an answer.
@@ -63,7 +64,9 @@ impl CallerAccess {
 
     pub fn require(&self, action: Action, path: &str, recording: Recording) -> Result<(), Failure> {
         let is_allowed = match recording {
-            Recording::On => self.passes(|enforcer, who| enforcer.allows(who, action, path.as_bytes())),
+            Recording::On => {
+                self.passes(|enforcer, who| enforcer.allows_at(Port::Admin, who, action, Some(path.as_bytes())))
+            }
             Recording::Off => self.allows(action, path),
         };
         if is_allowed { Ok(()) } else { Err(refusal(action, path)) }
@@ -71,13 +74,19 @@ impl CallerAccess {
 
     /// Requires the actions in every subtree that has a rule. For requests that cover all znodes, such as a snapshot.
     pub fn require_everywhere(&self, actions: &[Action]) -> Result<(), Failure> {
-        let refused = actions.iter().find(|action| !self.passes(|it, who| it.allows_everywhere(who, **action)));
+        let refused =
+            actions.iter().find(|action| !self.passes(|it, who| it.allows_at(Port::Admin, who, **action, None)));
         refused.map_or(Ok(()), |action| Err(refusal(*action, "every listed subtree")))
+    }
+
+    /// Whether the rules allow the action in every listed subtree. A refusal is not recorded.
+    pub fn allows_everywhere(&self, action: Action) -> bool {
+        self.passes(|it, who| it.enforced().is_none_or(|rules| rules.decide_everywhere(who, action).is_ok()))
     }
 
     /// Fails if the caller has given the name of a user in the access file with a wrong password.
     pub fn check_password(&self) -> Result<(), Failure> {
-        match self.passes(|enforcer, who| enforcer.allows_login(who)) {
+        match self.passes(|enforcer, who| enforcer.allows_login(Port::Admin, who)) {
             true => Ok(()),
             false => Err(Failure::new(StatusCode::UNAUTHORIZED, "the password of this user is wrong")),
         }
@@ -85,7 +94,7 @@ impl CallerAccess {
 
     /// Whether the caller has logged in with one of these schemes. A digest user counts only if `[users]` lists it.
     pub fn has_checked_login(&self, schemes: &[String]) -> bool {
-        self.passes(|enforcer, who| enforcer.admits(who, schemes))
+        self.passes(|enforcer, who| enforcer.admits(Port::Admin, who, schemes))
     }
 }
 

@@ -45,6 +45,7 @@ pub static ROUTES: &[Route] = &[
     admin("POST", "/end-session", || axum::routing::post(crate::end_session::from_cli), "ends the session ?session=0x..., on whichever member it is connected to; needs the super user"),
     admin("GET", "/slow", || get(slow::list), "the last slow requests, newest first, with the time of each stage; needs authorization"),
     admin("GET", "/access/refusals", || get(crate::refusals::from_cli), "for `ringkeeper access refusals`: the clients that this server's access rules have refused, or would refuse in report mode; needs authorization"),
+    admin("GET", "/access/evidence", || get(crate::evidence::show), "for `ringkeeper access suggest`: this server's access rules and all that it has recorded; needs the super user if that includes password hashes"),
     admin("GET", "/backup/source", || get(backup_source::show), "for `ringkeeper backup`: this server's role and zxid, and the admin ports of the other members; needs authorization"),
     admin("POST", "/backup/room", || axum::routing::post(backup_source::free_disk_space), "for `ringkeeper backup restore`: purges old files until a backup of ?bytes=N fits the disk; needs authorization"),
     admin("GET", "/backup/transactions", || get(transactions::list), "for `ringkeeper backup save --follow`: the committed transactions after ?after=ZXID; needs authorization"),

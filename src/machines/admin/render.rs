@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 use ringkeeper_state::mail::metrics::Summary;
 use ringkeeper_state::mail::{Report, Service, Sizes, TreeReport};
-use ringkeeper_wire::phrases::{CANNOT_DIAL, LOGIN_PROBLEM};
+use ringkeeper_wire::phrases::{CANNOT_DIAL, LOGIN_PROBLEM, NOT_IN_FORCE};
 
 use super::Word;
 use super::lists::Detail;
@@ -145,6 +145,7 @@ fn server_status(word: Word, report: &Report) -> String {
     text.extend(undialable.map(|(voter, address)| format!("{CANNOT_DIAL}{voter} at {address}\n")));
     text.extend(replica.host.certificate_problems.iter().map(|it| format!("Certificate problem: {it}\n")));
     text.extend(super::logins::problems(&replica.host).map(|it| format!("{LOGIN_PROBLEM}{it}\n")));
+    text.extend(replica.host.configuration_differences.first().map(|_| format!("{NOT_IN_FORCE}\n")));
     text
 }
 

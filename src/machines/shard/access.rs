@@ -4,23 +4,27 @@
 //! In *report mode*, the access rules record violations but refuse nothing. The *driver* is the I/O layer that owns the
 //! sockets and calls the shard.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ringkeeper_state::access::{AccessMode, AccessRules, Action, Enforcer, Refusal, Requester};
+use ringkeeper_state::access::{AccessMode, AccessRules, Action, Enforcer, Port, Refusal, Requester};
 use ringkeeper_state::mail::Audited;
 use ringkeeper_state::mail::metrics::{Extra, Metrics};
-use ringkeeper_wire::base::{Id, Instant, Throttle};
+use ringkeeper_wire::base::{ConnId, Id, Instant, Throttle};
 
 use super::conn::Conn;
 use super::{Settings, Shard};
 
 pub(super) struct Access {
-    /// Checks requests against the rules, and keeps a table of the refusals. `None` without an access file.
+    /// Checks requests against the rules, and keeps a table of the refusals. `None` without an access file or a candidate file.
     pub enforcer: Option<Arc<Enforcer>>,
     /// The refused writes that wait for the audit log. The replica audits all other writes, but never sees these.
     /// `None` without an audit log.
     pub audit: Option<Vec<Audited>>,
+    pub accepts_late_logins: bool,
+    /// The connections whose requests wait for a late login, each with the end of its wait.
+    pub awaiting_login: BTreeMap<ConnId, Instant>,
     log_throttle: Throttle,
     /// Refusals since the last log line.
     unlogged_refusals: u64,
@@ -29,7 +33,14 @@ pub(super) struct Access {
 impl Default for Access {
     fn default() -> Access {
         // Report mode may run for days, so a shard logs only six lines a minute.
-        Access { enforcer: None, audit: None, log_throttle: Throttle::new(6, 60_000), unlogged_refusals: 0 }
+        Access {
+            enforcer: None,
+            audit: None,
+            accepts_late_logins: false,
+            awaiting_login: BTreeMap::new(),
+            log_throttle: Throttle::new(6, 60_000),
+            unlogged_refusals: 0,
+        }
     }
 }
 
@@ -55,16 +66,14 @@ impl Access {
     /// Whether the client has the login that `enforce.auth.schemes` demands for a request.
     #[inline(always)]
     pub fn check_required_login(&self, settings: &Settings, c: &Conn) -> bool {
-        settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::admits)
+        settings.enforced_schemes.is_empty()
+            || self.has_login(settings, c, |it, who, enforced| it.admits(Port::Client, who, enforced))
     }
 
     /// As [`Access::check_required_login`], without recording a refusal.
     #[inline(always)]
     pub fn would_accept_login(&self, settings: &Settings, c: &Conn) -> bool {
-        settings.enforced_schemes.is_empty()
-            || self.has_login(settings, c, |it, who, enforced| {
-                it.mode == AccessMode::Report || it.has_checked_login(who, enforced)
-            })
+        settings.enforced_schemes.is_empty() || self.has_login(settings, c, Enforcer::would_admit)
     }
 
     /// Whether the client really has the required login. Unlike [`Access::check_required_login`], this makes no
@@ -90,10 +99,13 @@ impl Access {
                 .is_none_or(|it| check(it, &requester(&c.ids, &c.peer), &settings.enforced_schemes))
     }
 
-    /// Counts and logs the refusals since the last call.
+    /// Counts and logs the refusals of the present rules since the last call. The log does not name their paths,
+    /// because its readers may not be allowed to see them.
     pub fn log_refusals(&mut self, metrics: &mut Metrics, now: Instant) {
         let Some(enforcer) = &self.enforcer else { return };
-        let Some((count, Refusal { identity, address, subtree, permission, .. })) = enforcer.take_recent() else {
+        let Some((count, Refusal { identity, address, subtree, permission, .. })) =
+            enforcer.present.as_ref().and_then(|it| it.take_recent())
+        else {
             return;
         };
         metrics.count_extra_by(Extra::AccessRefusals, count);
@@ -107,16 +119,20 @@ impl Access {
 }
 
 impl Shard {
-    /// Applies these rules to all later requests and events, also on open connections. If the rules or the mode
-    /// change, the table of refusals begins anew.
+    /// As [`Shard::set_access_files`], without a candidate.
     #[doc(hidden)]
     pub fn set_access(&mut self, rules: Option<Arc<AccessRules>>, mode: AccessMode, now: Instant) {
-        let access = &mut self.clients.access;
-        if access.enforcer.as_ref().is_some_and(|old| old.mode == mode && Some(&old.rules) == rules.as_ref()) {
-            return;
-        }
+        self.set_access_files([rules, None], mode, now);
+    }
+
+    /// Applies the present and the candidate rules to all later requests and events, also on open connections.
+    #[doc(hidden)]
+    pub fn set_access_files(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
+        let (access, Settings { auth, enforced_schemes, .. }) = (&mut self.clients.access, &self.settings);
         access.log_refusals(&mut self.counters.metrics, now);
-        access.enforcer = rules.map(|rules| Arc::new(Enforcer::new(rules, mode, self.settings.auth.clone())));
+        let exists = |path: &str| self.committed.tree.get(path).is_some();
+        access.enforcer =
+            Enforcer::new(rules, mode, access.enforcer.as_deref(), auth, enforced_schemes, &exists).map(Arc::new);
     }
 
     #[doc(hidden)]

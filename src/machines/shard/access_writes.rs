@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use ringkeeper_state::access::{AccessMode, Action, Enforcer, Requester};
+use ringkeeper_state::access::{Action, Enforcer, Requester};
 use ringkeeper_state::mail::{Audited, AuditedWrite, Body};
 use ringkeeper_state::tree::auth::AuthRules;
 use ringkeeper_state::tree::{Node, Tree, acl};
@@ -36,23 +36,9 @@ struct WriteChecker<'a> {
 }
 
 impl WriteChecker<'_> {
-    /// Returns the existing znode if a forbidden create should fail with NodeExists instead of NoAuth.
-    ///
-    /// For example, a client may write only below `/apps/a`. Its library first tries to create `/apps`, and continues
-    /// only after NodeExists. That answer is given if the client may see that the znode exists. It is not given if the
-    /// client may delete the znode, because its own delete could be in flight and make the answer wrong.
-    fn visible_ancestor(&self, action: Action, path: &str) -> Option<Node<'_>> {
-        let may = |action| self.enforcer.rules.decide(&self.who, action, path.as_bytes()).is_ok();
-        let is_parent = action == Action::Create && !may(Action::Create) && may(Action::Exists) && !may(Action::Delete);
-        is_parent.then(|| self.tree.get(path))?
-    }
-
-    /// The error for a forbidden operation: NodeExists for an existing ancestor, otherwise NoAuth.
+    /// The error for a forbidden operation.
     fn denial_error(&self, action: Action, path: &str) -> Option<ErrorCode> {
-        match self.visible_ancestor(action, path) {
-            Some(_) => (self.enforcer.mode == AccessMode::Enforce).then_some(ErrorCode::NodeExists),
-            None => self.no_auth_if_denied(action, path),
-        }
+        self.enforcer.check(&self.who, action, path, &|| self.tree.get(path).is_some()).err()
     }
 
     fn no_auth_if_denied(&self, action: Action, path: &str) -> Option<ErrorCode> {
@@ -65,8 +51,8 @@ impl WriteChecker<'_> {
         Ok(error.map_or(Verdict::Submit(None), |error| Verdict::Refuse(error.into())))
     }
 
-    /// Checks each operation of a multi. The first refusal fails the multi. The remaining operations are only counted,
-    /// because each needs a result in the reply.
+    /// Checks each operation of a multi. The first refusal fails the multi. The remaining operations are checked
+    /// too, so that all their refusals are recorded.
     fn check_multi(&self, record: &[u8]) -> Result<Verdict, Malformed> {
         let (mut reader, mut count, mut failure) = (Reader::new(record), 0, None);
         // The rewritten multi, and the offset in `record` up to which it is complete.
@@ -79,19 +65,23 @@ impl WriteChecker<'_> {
             let write = Write::decode(code, &mut reader)?;
             let (action, path) = Action::of_write(&write);
             let error = match write {
-                _ if failure.is_some() => None,
                 Write::RemoveRecursive { .. } if !recursive_deletes.insert(path.to_owned()) => None,
-                // The client may not create this znode, but it exists, so the operation should succeed without effect.
-                // Replace it by a check, so that nothing is created if the znode is deleted meanwhile.
-                Write::CreateIfNotExists(_)
-                    if self.visible_ancestor(action, path).is_some_and(|it| self.acl_permits_check(&it)) =>
-                {
-                    rewritten.extend_from_slice(&record[copied_to_offset..start]);
-                    write_check(&mut Writer(&mut rewritten), path);
-                    copied_to_offset = record.len() - reader.rest().len();
-                    None
-                }
-                Write::CreateIfNotExists(_) => self.no_auth_if_denied(action, path),
+                Write::CreateIfNotExists(_) => match self.denial_error(action, path) {
+                    // The client may not create this znode, but it exists, so the operation should succeed without
+                    // effect. Replace it by a check, so that nothing is created if the znode is deleted meanwhile.
+                    Some(ErrorCode::NodeExists)
+                        if self.tree.get(path).is_some_and(|it| self.acl_permits_check(&it)) =>
+                    {
+                        rewritten.extend_from_slice(&record[copied_to_offset..start]);
+                        write_check(&mut Writer(&mut rewritten), path);
+                        copied_to_offset = record.len() - reader.rest().len();
+                        None
+                    }
+                    Some(ErrorCode::NodeExists) => self.no_auth_if_denied(action, path),
+                    other => other,
+                },
+                // Without rules it would not fail with NoNode or NotEmpty, so it has no harmless error.
+                Write::TryRemove { .. } => self.no_auth_if_denied(action, path),
                 _ => self.denial_error(action, path),
             };
             failure = failure.or(error.map(|error| (count, error)));
@@ -145,7 +135,7 @@ impl Shard {
         };
         let verdict = if op == OpCode::Multi { checker.check_multi(record) } else { checker.check_single(op, record) };
         // In report mode the check has only recorded the violations. The write goes ahead unchanged.
-        let verdict = if enforcer.mode == AccessMode::Report { Ok(Verdict::Submit(None)) } else { verdict };
+        let verdict = if enforcer.enforced().is_none() { Ok(Verdict::Submit(None)) } else { verdict };
         let rejection = match verdict {
             Ok(Verdict::Submit(rewritten)) => {
                 return self.send_to_replica(conn, (xid, op, form), payload, rewritten, now, out);

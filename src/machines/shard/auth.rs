@@ -3,6 +3,7 @@
 //!
 //! `metrics.meet` counts that a limit was reached.
 
+use ringkeeper_state::access::Port;
 use ringkeeper_state::mail::metrics::{Counter, Limit};
 use ringkeeper_state::tree::auth;
 use ringkeeper_wire::base::{ConnId, ErrorCode, Now, Xid};
@@ -49,7 +50,7 @@ impl LoginHandler<'_> {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         let enforcer = self.clients.access.enforcer.as_ref();
         let fault = match ids {
-            Some(ids) if enforcer.is_some_and(|it| !it.allows_login(&requester(&ids, &c.peer))) => {
+            Some(ids) if enforcer.is_some_and(|it| !it.allows_login(Port::Client, &requester(&ids, &c.peer))) => {
                 "wrong password for a user of ringkeeper.accessFile"
             }
             Some(ids) if self.clients.allowance.permits_identities(c, &ids) => {

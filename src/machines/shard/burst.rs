@@ -149,10 +149,10 @@ impl ReadHandler<'_> {
             && !(is_throttled || budget.is_visit_over())
             && let Some((_, node)) = tree.get_prefetched(read.path)
             && view.may_read(&node)
-            && (!HAS_RULES || view.rules_allow_read(read.path))
             // A large value is sent without a copy, which only the general path can do.
             && node.znode().is_smaller_than(ZERO_COPY_BYTES_MIN)
             && !budget.must_defer(|| plain_read_cost(&read, payload, &node))
+            && (!HAS_RULES || view.rules_allow_read(read.op, read.path))
         {
             budget.charge(budget::cost_of_bytes(payload.len()));
             burst.answer(&read, &node, &mut c.output, metrics, budget);
@@ -223,8 +223,8 @@ impl ReadHandler<'_> {
             && !budget.is_visit_over()
             && let Some(node) = tree.get_near(*slot, read.path)
             && view.may_read(&node)
-            && (!HAS_RULES || view.rules_allow_read(read.path))
             && node.znode().is_smaller_than(ZERO_COPY_BYTES_MIN)
+            && (!HAS_RULES || view.rules_allow_read(read.op, read.path))
         {
             burst.answer(&read, &node, &mut c.output, metrics, budget);
             outstanding.remove(payload.len());

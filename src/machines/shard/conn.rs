@@ -21,6 +21,7 @@ use ringkeeper_wire::codec::wide::WideXids;
 
 use super::announced::KeeperFlagsRead;
 use super::barrier::{PendingMove, ReadMode};
+use super::late_login::LateLogin;
 use super::liveness::{ConnLease, LastTouch};
 use super::oversized::Oversized;
 use super::queue::{Pending, RequestQueue};
@@ -44,13 +45,28 @@ pub enum Phase {
     Closing,
 }
 
-/// The shard's data about a connection's TLS.
+/// The shard's data about a connection's TLS. It takes one byte, because [`Conn`] has no padding left.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Tls {
+pub struct Tls(u8);
+
+impl Tls {
+    const SECURE_PORT: u8 = 1;
+    const HANDSHAKE: u8 = 2;
+    pub const ARRIVED_AT_SECURE_PORT: Tls = Tls(Tls::SECURE_PORT | Tls::HANDSHAKE);
+
     /// The connection came to `secureClientPort`, whose clients are listed separately (parity FL-31).
-    pub on_secure_port: bool,
+    pub fn on_secure_port(self) -> bool {
+        self.0 & Tls::SECURE_PORT != 0
+    }
+
     /// The TLS handshake is under way.
-    pub in_handshake: bool,
+    pub fn in_handshake(self) -> bool {
+        self.0 & Tls::HANDSHAKE != 0
+    }
+
+    pub fn set_in_handshake(&mut self, in_handshake: bool) {
+        self.0 = self.0 & Tls::SECURE_PORT | if in_handshake { Tls::HANDSHAKE } else { 0 };
+    }
 }
 
 /// Which replies are in a connection's output.
@@ -152,6 +168,7 @@ pub struct ExtraState {
     pub pending_move: Option<PendingMove>,
     /// Bytes received while the output was full. They come after all of `input`.
     pub read_ahead: ReadAhead,
+    pub late_login: LateLogin,
 }
 
 impl Extras {
@@ -167,12 +184,16 @@ impl Extras {
     /// Frees the box if no field is in use, so that the connection takes the fast paths again.
     pub fn trim(&mut self) {
         self.0.take_if(|state| {
-            let ExtraState { reads, flags_read, wide_xids, oversized, pending_move, read_ahead } = &**state;
+            let ExtraState { reads, flags_read, wide_xids, oversized, pending_move, read_ahead, late_login } = &**state;
             matches!(
-                (reads, flags_read, wide_xids, oversized, pending_move),
-                (ReadMode::Local, KeeperFlagsRead::Never, None, None, None)
+                (reads, flags_read, wide_xids, oversized, pending_move, late_login),
+                (ReadMode::Local, KeeperFlagsRead::Never, None, None, None, LateLogin::NotExpected)
             ) && read_ahead.memory() == 0
         });
+    }
+
+    pub fn late_login(&self) -> LateLogin {
+        self.0.as_ref().map_or(LateLogin::NotExpected, |state| state.late_login)
     }
 
     #[inline]

@@ -17,6 +17,7 @@ use super::barrier::ReadMode;
 use super::conn::{Phase, Replies};
 use super::counters::count_op;
 use super::handlers::HandshakeHandler;
+use super::late_login::LateLogin;
 use super::liveness::{ConnLease, LastTouch, is_ping_overdue};
 use super::throttle::Bucket;
 use super::{Effects, Settings, budget, schedule_send};
@@ -120,6 +121,9 @@ impl HandshakeHandler<'_> {
             }
         }
         c.phase = Phase::Connecting { omits_read_only };
+        if is_reconnect && self.clients.access.accepts_late_logins && self.clients.access.enforcer.is_some() {
+            c.extras.get_or_create().late_login = LateLogin::Possible;
+        }
         // The handshake is the first touch. The connection needs a lease only if this server uses leases.
         c.last_touch = LastTouch::new(now.mono);
         c.lease = self.liveness.lease.map(|_| ConnLease::new(now.mono));

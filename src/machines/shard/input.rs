@@ -20,6 +20,7 @@ use ringkeeper_wire::marks::mark;
 use super::committed::Committed;
 use super::conn::Phase;
 use super::keeper_writes::encode_and_remember;
+use super::late_login::LateLogin;
 use super::liveness::needs_lease_check;
 use super::queue::{Pending, Submitted, WriteForm};
 use super::{Effects, Shard, budget};
@@ -58,6 +59,10 @@ impl Shard {
                 if has_extras && let Some(used) = self.continue_oversized(conn, bytes, now, out) {
                     return used;
                 }
+                let is_login_late = has_extras
+                    && self.clients.conns.get(conn).is_some_and(|c| c.extras.late_login() != LateLogin::NotExpected);
+                let bytes =
+                    if is_login_late { &bytes[..self.bytes_before_late_login(conn, bytes, now.mono)] } else { bytes };
                 // One call of `take_requests`, so that it is inlined.
                 let first_read = if has_extras { self.first_read_that_must_wait(conn, bytes) } else { None };
                 let used = self.take_requests(conn, &bytes[..first_read.unwrap_or(bytes.len())], now, out);

@@ -182,7 +182,7 @@ impl ListSlice {
         ListCursor { kind, at }: ListCursor,
     ) -> Cost {
         let listed = clients.conns.by_slot(at).filter(|c| match kind {
-            SurveyKind::Connections { secure } => c.tls.on_secure_port == secure,
+            SurveyKind::Connections { secure } => c.tls.on_secure_port() == secure,
             _ => true,
         });
         self.connections.extend(listed.map(|c| clients.conn_report(settings, c)));

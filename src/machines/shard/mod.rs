@@ -58,6 +58,7 @@ mod handshake;
 mod input;
 mod keeper_writes;
 mod large_reads;
+mod late_login;
 mod later_events;
 mod lending;
 mod lists;
@@ -343,6 +344,8 @@ impl Shard {
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.liveness.tick_lease(&mut self.clients, &self.settings, now, out);
         self.committed.drop_retired_trees(&self.clients);
+        self.clients.access.enforcer.iter().for_each(|it| it.on_tick(now.wall));
+        self.end_waits_for_logins(now, out);
         self.clients.access.log_refusals(&mut self.counters.metrics, now.mono);
         self.clients.shared_bodies.forget_unused();
         self.liveness.report_touches(&mut self.clients, &self.settings, now.mono, out);

@@ -286,7 +286,7 @@ impl<'a> ReplyBuilder<'a> {
     /// Answers one read, or opens its list.
     pub fn begin(&mut self, read: &Read<'_>) -> Result<(), ErrorCode> {
         self.cost += ENTRY_COST;
-        self.view.check_rules(|| Action::of_read(read))?;
+        self.view.check_rules_with(|| Action::of_read(read), |path| self.point.get(self.view.tree, path).is_some())?;
         match read {
             Read::Exists { path, watch } => self.answer_znode_read(path, *watch, false),
             Read::GetData { path, watch } => self.answer_znode_read(path, *watch, true),

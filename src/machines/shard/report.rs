@@ -50,7 +50,7 @@ impl Shard {
     pub(super) fn report_without_lists(&mut self, kind: SurveyKind) -> ShardReport {
         match kind {
             SurveyKind::ResetConnections { secure } => {
-                self.clients.conns.iter_mut().filter(|c| c.tls.on_secure_port == secure).for_each(Conn::reset_stats);
+                self.clients.conns.iter_mut().filter(|c| c.tls.on_secure_port() == secure).for_each(Conn::reset_stats);
             }
             SurveyKind::ResetServer => {
                 self.counters.stats = Default::default();
@@ -76,7 +76,7 @@ impl Shard {
             ..ShardReport::default()
         };
         if kind == SurveyKind::Metrics {
-            report.tls_handshakes = self.clients.conns.iter().filter(|c| c.tls.in_handshake).count() as u64;
+            report.tls_handshakes = self.clients.conns.iter().filter(|c| c.tls.in_handshake()).count() as u64;
         }
         report
     }
@@ -118,7 +118,7 @@ impl Clients {
         const WRITE: u8 = 4;
         ConnReport {
             peer: c.peer,
-            is_secure: c.tls.on_secure_port,
+            is_secure: c.tls.on_secure_port(),
             interest_ops: if self.may_read(c) { READ } else { 0 } | if c.has_unsent() { WRITE } else { 0 },
             queued_count: c.queue.len() as u64,
             received_count: c.stats.received,

@@ -282,9 +282,19 @@ impl<'a> ClientView<'a> {
     /// Applies the access rules to a request. Every read begins here, before it looks at the tree.
     #[inline(always)]
     pub fn check_rules<'p>(&self, action: impl FnOnce() -> Option<(Action, &'p str)>) -> Result<(), ErrorCode> {
-        let is_allowed = self.access.enforcer.is_none()
-            || action().is_none_or(|(action, path)| self.allows(action, path.as_bytes()));
-        if is_allowed { Ok(()) } else { Err(ErrorCode::NoAuth) }
+        self.check_rules_with(action, |path| self.tree.get(path).is_some())
+    }
+
+    /// As [`ClientView::check_rules`], for a read that sees another state than the tree's present one.
+    #[inline(always)]
+    pub fn check_rules_with<'p>(
+        &self,
+        action: impl FnOnce() -> Option<(Action, &'p str)>,
+        exists: impl Fn(&str) -> bool,
+    ) -> Result<(), ErrorCode> {
+        let Some(enforcer) = &self.access.enforcer else { return Ok(()) };
+        let Some((action, path)) = action() else { return Ok(()) };
+        enforcer.check(&requester(self.ids, self.peer), action, path, &|| exists(path))
     }
 
     /// Applies the access rules to one path, such as a child in a list.
@@ -301,12 +311,15 @@ impl<'a> ClientView<'a> {
             .is_none_or(|it| it.would_allow(&requester(self.ids, self.peer), action, path.as_bytes()))
     }
 
-    /// Whether the access rules really allow the read. Unlike [`ClientView::allows`], this records nothing, and is
-    /// false for a violation even if the rules are set to only report violations. The fast path in `burst.rs` uses it.
+    /// For the fast path in `burst.rs`, which must answer the read if this is true. A violation that is only reported
+    /// is recorded here. One that is refused is left to the general path.
     #[inline]
-    pub fn rules_allow_read(&self, path: &[u8]) -> bool {
-        let who = requester(self.ids, self.peer);
-        self.access.enforcer.as_ref().is_none_or(|it| it.rules.decide(&who, Action::Read, path).is_ok())
+    pub fn rules_allow_read(&self, op: OpCode, path: &[u8]) -> bool {
+        let action = if op == OpCode::Exists { Action::Exists } else { Action::Read };
+        self.access
+            .enforcer
+            .as_ref()
+            .is_none_or(|it| it.allows_unless_refused(&requester(self.ids, self.peer), action, path))
     }
 
     /// The znode, if it is there (else NoNode) and its ACL lets this connection read it (else NoAuth).

@@ -28,10 +28,10 @@ impl Shard {
     pub fn on_secure(&mut self, conn: ConnId, event: SecureNews<'_>, now: Now, out: &mut Effects) {
         let Some(c) = self.clients.conns.get_mut(conn) else { return };
         match event {
-            SecureNews::Arrived => c.tls = Tls { on_secure_port: true, in_handshake: true },
-            SecureNews::Greeted => c.tls.in_handshake = true,
+            SecureNews::Arrived => c.tls = Tls::ARRIVED_AT_SECURE_PORT,
+            SecureNews::Greeted => c.tls.set_in_handshake(true),
             SecureNews::Open { client } => {
-                c.tls.in_handshake = false;
+                c.tls.set_in_handshake(false);
                 let ids = client.map(|name| auth::x509_ids(&self.settings.auth, name)).unwrap_or_default();
                 if self.clients.allowance.permits_identities(c, &ids) {
                     ids.into_iter().for_each(|id| c.add_id(id));
@@ -47,7 +47,7 @@ impl Shard {
             }
             SecureNews::Failed(reason) => {
                 self.counters.stats.auth_failed += 1;
-                if c.tls.in_handshake {
+                if c.tls.in_handshake() {
                     self.counters.metrics.count(Counter::UnsuccessfulHandshake);
                 }
                 self.clients.close_for_fault(conn, reason, now, out);

@@ -190,10 +190,11 @@ impl WordHandler<'_> {
         // Append the mode and fingerprint of the access rules to `srvr`. The replica does not know them, so its report
         // lacks them.
         if let Some(enforcer) = &self.clients.access.enforcer
+            && let Some(present) = &enforcer.present
             && let Some(at) = order.callers.iter().position(|(word, _)| *word == Word::Srvr)
             && !order.texts[at].starts_with(admin::NOT_SERVING.as_bytes())
         {
-            let line = format!("{ACCESS_RULES}{} {}\n", enforcer.mode.name(), enforcer.rules.fingerprint());
+            let line = format!("{ACCESS_RULES}{} {}\n", enforcer.mode.name(), present.rules.fingerprint());
             order.texts[at] = [&order.texts[at], line.as_bytes()].concat().into();
         }
         self.answer(order, now, out);
@@ -254,7 +255,7 @@ impl WordHandler<'_> {
         c.last_active = now.mono;
         if is_allowed && word != Word::Ruok {
             c.phase = Phase::Asking(word);
-            let kind = word.survey(argument.unwrap_or(0), c.tls.on_secure_port);
+            let kind = word.survey(argument.unwrap_or(0), c.tls.on_secure_port());
             self.ask_for_survey(conn, kind, now, out);
         } else {
             let text = if is_allowed { "imok".to_owned() } else { admin::not_whitelisted(word) };

@@ -152,6 +152,11 @@ fn boot_and_serve(
     )
 }
 
+/// The present rules and the candidate rules.
+pub(super) fn access_files(config: &Config) -> [Option<Arc<ringkeeper_state::access::AccessRules>>; 2] {
+    [config.server.access_rules.clone(), config.server.candidate_rules.clone()]
+}
+
 /// Starts the threads that reload changed certificates. They must not wait until the server serves clients, because a
 /// member may need a new certificate to join the quorum.
 fn watch_certificates(config: &Config, clients_keys: Option<Arc<Keyring>>, members_keys: Option<Arc<Keyring>>) {
@@ -352,7 +357,8 @@ fn boot(
             let mut shard = Shard::new(settings, booted.replica.tree().replicate(), applied, now.mono).in_pool(&pool);
             shard.linearize_reads(config.server.has_linearizable_reads);
             shard.name_principals_by(config.server.name_rules.clone().unwrap_or_default());
-            shard.set_access(config.server.access_rules.clone(), config.server.access_mode, now.mono);
+            shard.set_access_files(access_files(config), config.server.access_mode, now.mono);
+            shard.accept_late_logins();
             // Hide the ClickHouse Keeper feature flags that the operator has listed.
             shard.withhold_flags(config.server.withheld_keeper_flags);
             shard

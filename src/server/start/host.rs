@@ -44,6 +44,8 @@ pub struct Board {
     facts: Mutex<Option<HostFacts>>,
     /// The lines of `conf` as changed by a reload.
     reloaded_conf: Mutex<Vec<(&'static str, String)>>,
+    /// How the files on disk differ from the configuration in force.
+    differences: Mutex<Vec<String>>,
     /// The history thread, which parks while the journal is idle.
     pub(super) history: OnceLock<thread::Thread>,
     /// With Kerberos between members. The links use the tickets, and the gauges report on them.
@@ -65,7 +67,12 @@ impl Board {
         for (key, value) in self.reloaded_conf.lock().expect("no holder panics").iter() {
             facts.configuration.iter_mut().filter(|line| line.0 == *key).for_each(|line| line.1.clone_from(value));
         }
+        facts.configuration_differences.clone_from(&self.differences.lock().expect("no holder panics"));
         *self.facts.lock().expect("no holder panics") = Some(facts);
+    }
+
+    pub(super) fn set_differences(&self, differences: Vec<String>) {
+        *self.differences.lock().expect("no holder panics") = differences;
     }
 
     /// The next facts show the live settings of `config`.

@@ -8,6 +8,7 @@
 //! | `serve.rs` | takes the lock, binds the ports, starts the executors, waits for the end |
 //! | `signals.rs`, `reload.rs` | SIGINT and SIGTERM; SIGHUP and the settings that it changes |
 //! | `test_server.rs` | a server inside the process of a user's tests |
+//! | `drift.rs` | notices files that differ from the configuration in force |
 //! | `session_secret.rs` | the secret behind a standalone server's session passwords |
 //! | `affinity.rs` | the CPUs of background threads |
 //! | `certificates.rs` | trial handshakes with the other members, and the earliest expiry |
@@ -23,6 +24,7 @@ mod certificates;
 pub mod configure;
 pub mod descriptors;
 pub mod directories;
+mod drift;
 pub mod ensemble;
 #[allow(unsafe_code)]
 mod heap;

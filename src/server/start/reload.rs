@@ -1,17 +1,22 @@
 //! Handles SIGHUP. A thread rereads the configuration and passes the reloadable settings to the replica and the shards,
-//! so no executor waits for a file.
+//! so no executor waits for a file. Between two signals, the thread watches for edits that are not in force.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ringkeeper_config::{Config, NoticeLevel, Reloaded, Request, access};
 use ringkeeper_console::control::{Machines, Unanswered};
 use ringkeeper_console::{Effective, HistoryBounds};
 
-use super::configure::{replica_settings, shard_settings};
+use super::configure::{access_files, replica_settings, shard_settings};
+use super::drift::Drift;
 use super::host::Board;
 use super::signals::ReloadSignal;
 use crate::clients::accept::ConnectionLimits;
+
+/// How often the files are compared with the configuration in force.
+const COMPARE_EVERY: Duration = Duration::from_secs(3);
 
 /// Where a reload gets the configuration from.
 pub struct Source {
@@ -57,8 +62,15 @@ impl Reloader {
         let start = || -> io::Result<_> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
             std::thread::Builder::new().name("settings".to_owned()).spawn(move || {
-                while self.reload_signal.wait().is_ok() {
-                    runtime.block_on(self.reload());
+                let mut drift = Drift::default();
+                while let Ok(is_signalled) = self.reload_signal.wait(COMPARE_EVERY) {
+                    if is_signalled {
+                        runtime.block_on(self.reload());
+                        drift = Drift::default();
+                    }
+                    if let Some(differences) = drift.check(&self.source.request, &self.running) {
+                        self.board.set_differences(differences);
+                    }
                 }
             })
         };
@@ -102,8 +114,8 @@ impl Reloader {
         // `retune` takes only the reloadable fields, so the Kerberos acceptor and the shard number do not matter.
         let settings = shard_settings(config, None, 0, self.shard_count);
         self.machines.shards(move |shard, now, _| shard.retune(settings, now.mono)).await?;
-        let (rules, mode) = (config.server.access_rules.clone(), config.server.access_mode);
-        self.machines.shards(move |shard, now, _| shard.set_access(rules, mode, now.mono)).await?;
+        let (rules, mode) = (access_files(config), config.server.access_mode);
+        self.machines.shards(move |shard, now, _| shard.set_access_files(rules, mode, now.mono)).await?;
         let settings = replica_settings(config, self.shard_count);
         self.machines.replica(move |replica, now, _| replica.apply_settings(settings, now)).await?;
         self.admission.apply_reload(config);

@@ -58,10 +58,15 @@ impl ReloadSignal {
         block_into_signalfd(&[libc::SIGHUP], 0).map(ReloadSignal)
     }
 
-    /// Signals that have come since the last wait count as one.
-    pub fn wait(&self) -> io::Result<()> {
+    /// Returns false if no signal came in time. Signals that have come since the last wait count as one.
+    pub fn wait(&self, timeout: std::time::Duration) -> io::Result<bool> {
+        let timeout = rustix::event::Timespec::try_from(timeout).map_err(io::Error::other)?;
+        let mut descriptors = [rustix::event::PollFd::new(&self.0, rustix::event::PollFlags::IN)];
+        if rustix::io::retry_on_intr(|| rustix::event::poll(&mut descriptors, Some(&timeout)))? == 0 {
+            return Ok(false);
+        }
         let mut info = [0; size_of::<libc::signalfd_siginfo>()];
-        Ok(rustix::io::retry_on_intr(|| rustix::io::read(&self.0, &mut info)).map(drop)?)
+        Ok(rustix::io::retry_on_intr(|| rustix::io::read(&self.0, &mut info)).map(|_| true)?)
     }
 }
 

@@ -24,9 +24,36 @@ pub enum Action {
 }
 
 impl Action {
+    pub const ALL: [Action; 9] = [
+        Action::Read,
+        Action::Exists,
+        Action::ReadAcl,
+        Action::SetData,
+        Action::SetAcl,
+        Action::Create,
+        Action::CreateSequential,
+        Action::Delete,
+        Action::DeleteRecursive,
+    ];
+
+    /// The operation, as a refusal names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Action::Read => "read",
+            Action::Exists => "exists",
+            Action::ReadAcl => "getACL",
+            Action::SetData => "setData",
+            Action::SetAcl => "setACL",
+            Action::Create => "create",
+            Action::CreateSequential => "createSequential",
+            Action::Delete => "delete",
+            Action::DeleteRecursive => "removeRecursive",
+        }
+    }
+
     /// A rule must grant one of these permissions.
     #[inline]
-    pub(super) fn permissions(self) -> i32 {
+    pub fn permissions(self) -> i32 {
         match self {
             Action::Read | Action::Exists => Perms::READ,
             Action::ReadAcl => Perms::READ | Perms::ADMIN,

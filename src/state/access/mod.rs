@@ -8,6 +8,7 @@
 mod actions;
 mod enforcer;
 mod grants;
+mod paths;
 mod refusals;
 mod rules;
 #[cfg(test)]
@@ -16,8 +17,9 @@ mod tests;
 use std::net::IpAddr;
 
 pub use actions::Action;
-pub use enforcer::{AccessMode, Enforcer};
-pub use refusals::{Refusal, RefusalTable};
+pub use enforcer::{AccessMode, Enforcer, Recorded};
+pub use paths::{PATHS_BYTES_MAX, PATHS_MAX, RefusedPath};
+pub use refusals::{Port, Refusal, RefusalTable};
 use ringkeeper_wire::base::Id;
 pub use rules::{AccessRules, Denial};
 

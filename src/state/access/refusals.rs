@@ -1,5 +1,5 @@
-//! Counts the requests that the access rules have refused, or would refuse in report mode, by client and rule. The
-//! table is bounded, because unauthenticated clients can cause refusals.
+//! Records the requests that the access rules have refused, or would refuse, by client and rule. The table is bounded,
+//! because unauthenticated clients can cause refusals.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -7,23 +7,57 @@ use std::net::IpAddr;
 
 use foldhash::fast::FixedState;
 use ringkeeper_wire::base::limits::{ACCESS_REFUSAL_ROWS_MAX, ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX};
+use ringkeeper_wire::base::{Id, WallMs};
 
-use super::{Denial, Requester};
+use super::paths::{RefusedPath, RefusedPaths};
+use super::{AccessRules, Action, Denial, Requester};
 use crate::tree::auth::AuthRules;
 use crate::writers::name_of;
 
 const IDENTITY_BYTES_MAX: usize = 300;
+/// A row keeps a client's first identities, up to this size.
+const IDS_BYTES_MAX: usize = 1024;
+
+const LOGIN: &str = "login";
+
+/// The port at which a request came in.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Port {
+    Client,
+    Admin,
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
     /// The client's logins without their hashes, such as `digest:billing`, or `anonymous`. The client chooses this text.
     pub identity: String,
+    /// With the hashes of digest logins. A digest login without a user name is left out, because it is all secret.
+    pub ids: Vec<Id>,
     pub address: IpAddr,
+    pub port: Port,
     /// The path of the rule that refused the request. `None` if a login was refused.
     pub subtree: Option<String>,
     /// `create`, `delete`, `read`, `write`, `admin`, or `login`.
     pub permission: &'static str,
+    /// Includes the requests whose path was not kept.
     pub count: u64,
+    pub paths: RefusedPaths,
+    /// Some of the requests were really refused, and not only reported.
+    pub was_enforced: bool,
+    pub first: WallMs,
+    pub last: WallMs,
+    /// Of all the client's identities.
+    ids_hash: u64,
+}
+
+impl Refusal {
+    pub fn count_without_path(&self) -> u64 {
+        self.count.saturating_sub(self.paths.as_slice().iter().map(|it| it.count).sum())
+    }
+
+    fn requester(&self) -> Requester<'_> {
+        Requester { ids: &self.ids, address: self.address }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -32,52 +66,183 @@ pub struct RefusalTable {
     pub rows: Vec<Refusal>,
     /// The number of refusals that did not fit into the table.
     pub unlisted: u64,
+    /// When the recording began.
+    pub since: WallMs,
+    /// When the rules last changed.
+    pub rules_since: WallMs,
 }
 
-/// A hash of the client's identities, the rule, and the permission.
-type RowKey = (u64, Option<Denial>, &'static str);
+/// What the rules have refused.
+#[derive(Clone, Copy)]
+pub(super) enum Refused<'a> {
+    Login,
+    /// The path is `None` for a request that reaches all znodes.
+    Request(Denial, Action, Option<&'a [u8]>),
+}
+
+/// A hash of the client's identities, the port, the rule, and the permission.
+type RowKey = (u64, Port, Option<Denial>, &'static str);
 
 #[derive(Default)]
 pub(super) struct Refusals {
     pub table: RefusalTable,
-    /// The index of each row in `table.rows`.
-    row_indexes: BTreeMap<IpAddr, BTreeMap<RowKey, usize>>,
+    /// The indexes in `table.rows`. A client can choose identities whose hashes collide, so a key may have several.
+    row_indexes: BTreeMap<IpAddr, BTreeMap<RowKey, Vec<usize>>>,
     /// The number of refusals since [`Refusals::take_recent`], and the first of them.
     recent: Option<(u64, Refusal)>,
+    /// The time of the last tick. Zero before the first one.
+    now: WallMs,
 }
 
 impl Refusals {
-    /// Counts one refusal. `rule` is the refusing rule and its path, or `None` for a refused login. Each address gets a
-    /// limited number of rows, so that one client cannot fill the table.
     pub fn add(
         &mut self,
         requester: &Requester<'_>,
-        rule: Option<(Denial, &str)>,
-        permission: &'static str,
+        port: Port,
+        what: Refused,
+        rules: &AccessRules,
+        is_enforced: bool,
         auth: &AuthRules,
     ) {
-        let (address, key) = (
-            requester.address.to_canonical(),
-            (FixedState::default().hash_one(requester.ids), rule.map(|it| it.0), permission),
-        );
-        let row = || Refusal {
-            identity: identity(requester, auth),
-            address,
-            subtree: rule.map(|it| it.1.to_owned()),
-            permission,
-            count: 1,
+        let (denial, permission) = match what {
+            Refused::Login => (None, LOGIN),
+            Refused::Request(denial, action, _) => (Some(denial), action.permission_name()),
         };
-        self.recent.get_or_insert_with(|| (0, row())).0 += 1;
-        let (rows, address_rows) = (&mut self.table.rows, self.row_indexes.get(&address));
-        if let Some(at) = address_rows.and_then(|it| it.get(&key)) {
-            rows[*at].count += 1;
-        } else if rows.len() < ACCESS_REFUSAL_ROWS_MAX
-            && address_rows.map_or(0, BTreeMap::len) < ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX
-        {
-            self.row_indexes.entry(address).or_default().insert(key, rows.len());
-            rows.push(row());
-        } else {
+        let (address, ids_hash) = (requester.address.to_canonical(), FixedState::default().hash_one(requester.ids));
+        let now = self.now;
+        let new_row = || Refusal {
+            identity: identity(requester, auth),
+            ids: kept_ids(requester, auth),
+            address,
+            port,
+            subtree: denial.map(|it| rules.subtree_of(it).to_owned()),
+            permission,
+            count: 0,
+            paths: RefusedPaths::default(),
+            was_enforced: false,
+            first: now,
+            last: now,
+            ids_hash,
+        };
+        self.recent.get_or_insert_with(|| (0, new_row())).0 += 1;
+        let Some(row) = self.row(address, (ids_hash, port, denial, permission), requester.ids, new_row) else {
             self.table.unlisted += 1;
+            return;
+        };
+        (row.count, row.last) = (row.count + 1, now);
+        row.was_enforced |= is_enforced;
+        if let Refused::Request(_, action, Some(path)) = what {
+            row.paths.add(action, path);
+        }
+    }
+
+    /// Finds or adds a row. Each address gets a limited number of rows, so that one client cannot fill the table.
+    #[inline]
+    fn row(&mut self, address: IpAddr, key: RowKey, ids: &[Id], new: impl FnOnce() -> Refusal) -> Option<&mut Refusal> {
+        let (rows, of_address) = (&mut self.table.rows, self.row_indexes.get(&address));
+        let mut candidates = of_address.and_then(|it| it.get(&key)).into_iter().flatten();
+        if let Some(at) = candidates.find(|at| rows[**at].ids.iter().all(|id| ids.contains(id))) {
+            return Some(&mut rows[*at]);
+        }
+        let address_count: usize = of_address.iter().flat_map(|it| it.values()).map(Vec::len).sum();
+        if rows.len() >= ACCESS_REFUSAL_ROWS_MAX || address_count >= ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX {
+            return None;
+        }
+        self.row_indexes.entry(address).or_default().entry(key).or_default().push(rows.len());
+        rows.push(new());
+        rows.last_mut()
+    }
+
+    /// Takes over from the table of earlier rules whatever `rules` would still refuse. Both files record the same
+    /// requests, so a second call skips what the first has taken over.
+    pub fn inherit(
+        &mut self,
+        old: &Refusals,
+        rules: &AccessRules,
+        refuses_login: impl Fn(&Requester<'_>) -> bool,
+        exists: &dyn Fn(&str) -> bool,
+    ) {
+        let is_first = self.table.since == WallMs::default();
+        // The refusals that had no row cannot be judged again, so the recording is complete only from now on.
+        let since = if old.table.unlisted > 0 { old.now } else { old.table.since };
+        self.table.since = if is_first { since } else { self.table.since.min(since) };
+        let client = |row: &Refusal| (row.address, row.ids_hash, row.port, row.permission);
+        let mut inherited = BTreeMap::<_, Vec<RefusedPath>>::new();
+        for row in &self.table.rows {
+            inherited.entry(client(row)).or_default().extend_from_slice(row.paths.as_slice());
+        }
+        (self.table.rules_since, self.now) = (old.now, old.now);
+        for row in &old.table.rows {
+            let (who, known) = (row.requester(), inherited.get(&client(row)));
+            let Some(subtree) = &row.subtree else {
+                if known.is_none() && refuses_login(&who) {
+                    self.inherit_row(row, None, rules, row.count);
+                }
+                continue;
+            };
+            for path in row.paths.as_slice() {
+                let top = path.path.as_bytes();
+                // Only the top of merged paths is known, so it is judged for all of them.
+                let denial = |action| match (path.is_subtree, action) {
+                    (true, Action::CreateSequential) => rules.decide(&who, Action::Create, top).err(),
+                    (true, Action::Exists | Action::ReadAcl) => rules.decide(&who, Action::Read, top).err(),
+                    (false, _)
+                        if rules.decide(&who, action, top).is_err()
+                            && rules.harmless_answer(&who, action, top, &|| exists(&path.path)).is_some() =>
+                    {
+                        None
+                    }
+                    _ => rules.decide(&who, action, top).err(),
+                };
+                let refused = path.with_actions(path.actions().filter(|it| denial(*it).is_some()));
+                if let Some(first) = path.actions().find_map(denial)
+                    && !known.into_iter().flatten().any(|it| it.includes(&refused))
+                    && let Some(new_row) = self.inherit_row(row, Some(first), rules, path.count)
+                {
+                    new_row.paths.insert(refused);
+                }
+            }
+            let action = Action::ALL.into_iter().find(|it| it.permission_name() == row.permission);
+            if row.count_without_path() > 0
+                && known.is_none()
+                && let Some(denial) = action.and_then(|action| rules.decide(&who, action, subtree.as_bytes()).err())
+            {
+                self.inherit_row(row, Some(denial), rules, row.count_without_path());
+            }
+        }
+    }
+
+    /// Counts some of an earlier row's refusals under another rule.
+    fn inherit_row(
+        &mut self,
+        old: &Refusal,
+        denial: Option<Denial>,
+        rules: &AccessRules,
+        count: u64,
+    ) -> Option<&mut Refusal> {
+        let new = || Refusal {
+            identity: old.identity.clone(),
+            ids: old.ids.clone(),
+            subtree: denial.map(|it| rules.subtree_of(it).to_owned()),
+            count: 0,
+            paths: RefusedPaths::default(),
+            ..*old
+        };
+        let key = (old.ids_hash, old.port, denial, old.permission);
+        if self.row(old.address, key, &old.ids, new).is_none() {
+            self.table.unlisted += count;
+        }
+        let row = self.row(old.address, key, &old.ids, new)?;
+        (row.count, row.first, row.last) = (row.count + count, row.first.min(old.first), row.last.max(old.last));
+        row.was_enforced |= old.was_enforced;
+        Some(row)
+    }
+
+    /// Refusals get the time of the last tick, because reading the clock for each would slow the requests down.
+    pub fn on_tick(&mut self, now: WallMs) {
+        if std::mem::replace(&mut self.now, now) == WallMs::default() {
+            (self.table.since, self.table.rules_since) = (now, now);
+            self.table.rows.iter_mut().for_each(|row| (row.first, row.last) = (now, now));
         }
     }
 
@@ -94,4 +259,13 @@ fn identity(requester: &Requester<'_>, auth: &AuthRules) -> String {
         end if end < text.len() => format!("{}...", &text[..end]),
         _ => text,
     }
+}
+
+fn kept_ids(requester: &Requester<'_>, auth: &AuthRules) -> Vec<Id> {
+    let mut bytes = 0;
+    let fits = |id: &&Id| {
+        bytes += size_of::<Id>() + id.id.len();
+        bytes <= IDS_BYTES_MAX
+    };
+    requester.ids.iter().filter(|id| !name_of(id, auth).is_empty()).take_while(fits).cloned().collect()
 }

@@ -9,7 +9,7 @@ use std::iter::successors;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
-use ringkeeper_wire::base::{Acl, Id, Perms, path};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms, path};
 use ringkeeper_wire::codec::extension::announced;
 use subtle::ConstantTimeEq;
 
@@ -35,6 +35,7 @@ pub struct AccessRules {
     by_sequential_prefix: ByPath<Vec<usize>>,
     /// The lengths of the listed paths other than `/`, longest first. Only such prefixes need a lookup.
     path_lengths: Vec<usize>,
+    names_digest_user: bool,
     fingerprint: String,
 }
 
@@ -83,6 +84,7 @@ impl AccessRules {
         let fingerprint = fingerprint(users.as_ref(), &subtrees);
         AccessRules {
             fingerprint,
+            names_digest_user: subtrees.iter().flat_map(|it| &it.entries).any(|it| it.id.scheme == "digest"),
             users,
             index_by_path,
             ancestors,
@@ -141,22 +143,61 @@ impl AccessRules {
         requester.is_super()
             || match action {
                 Action::Read => is_feature_znode(),
-                Action::Exists => is_feature_znode() || self.leads_to_own_subtree(requester, path),
+                Action::Exists => {
+                    is_feature_znode() || self.is_on_the_way(requester, path) || self.may_create_top(requester, path)
+                }
+                Action::ReadAcl => self.is_on_the_way(requester, path),
                 _ => false,
             }
     }
 
-    /// Whether the client may call exists on `path` without having READ there.
+    /// The answer to a request that [`AccessRules::decide`] has refused, if it is not NoAuth.
     ///
-    /// Client libraries check each ancestor before they create a znode. So a client with any permission in `/apps/a`
-    /// may call exists on `/apps` and `/`. With CREATE, it may also call exists on `/apps/a` itself.
-    fn leads_to_own_subtree(&self, requester: &Requester<'_>, path: &[u8]) -> bool {
+    /// Libraries walk through the ancestors of their own znodes: they check, create and delete each parent, and expect
+    /// certain errors. On that way, a client gets every answer that changes nothing and shows at most the ancestor's
+    /// stat and ACL. `exists` and getACL are allowed outright, and the other answers are the errors below.
+    ///
+    /// `exists` reads the shard's tree, which lacks the client's writes in flight. So no answer depends on it if the
+    /// client could change it.
+    #[cold]
+    pub fn harmless_answer(
+        &self,
+        requester: &Requester<'_>,
+        action: Action,
+        path: &[u8],
+        exists: &dyn Fn() -> bool,
+    ) -> Option<ErrorCode> {
+        let may = |action| self.decide(requester, action, path).is_ok();
+        match action {
+            Action::Create => {
+                (may(Action::Exists) && !may(Action::Delete) && exists()).then_some(ErrorCode::NodeExists)
+            }
+            Action::CreateSequential | Action::DeleteRecursive => None,
+            _ if !self.is_on_the_way(requester, path) => None,
+            // Also if the znode has no child now. It is the parent of a listed subtree, and has to stay.
+            Action::Delete if exists() => Some(ErrorCode::NotEmpty),
+            // A read waits for the client's earlier writes.
+            Action::Read | Action::Exists | Action::ReadAcl => (!exists()).then_some(ErrorCode::NoNode),
+            Action::SetData | Action::SetAcl | Action::Delete => {
+                (!may(Action::Create) && !exists()).then_some(ErrorCode::NoNode)
+            }
+        }
+    }
+
+    /// Whether `path` is a proper ancestor of a listed subtree in which the client has any permission.
+    fn is_on_the_way(&self, requester: &Requester<'_>, path: &[u8]) -> bool {
         let path = if path.is_empty() { b"/" } else { path };
         self.ancestors.get(path).is_some_and(|below| below.grants.allow_any(requester, Perms::ALL))
-            || self
-                .index_by_path
-                .get(path)
-                .is_some_and(|index| self.subtrees[*index].grants.allow_any(requester, Perms::CREATE))
+    }
+
+    /// Whether `path` is a listed subtree that the client may create. Libraries check for a znode before they create it.
+    fn may_create_top(&self, requester: &Requester<'_>, path: &[u8]) -> bool {
+        let index = self.index_by_path.get::<[u8]>(if path.is_empty() { b"/" } else { path });
+        index.is_some_and(|index| self.subtrees[*index].grants.allow_any(requester, Perms::CREATE))
+    }
+
+    pub fn names_digest_user(&self) -> bool {
+        self.names_digest_user
     }
 
     /// Whether a digest login has the right password. `None`: the identity is not that of a listed user.

@@ -29,7 +29,9 @@ fn model_allows(model: &Model, ids: &[Id], action: Action, path: &str) -> bool {
     ids.iter().any(|id| id.scheme == SUPER)
         || match action {
             Action::Read => has(path, Perms::READ),
-            Action::ReadAcl => has(path, Perms::READ) || has(path, Perms::ADMIN),
+            Action::ReadAcl => {
+                has(path, Perms::READ) || has(path, Perms::ADMIN) || below.any(|top| grants(top, Perms::ALL))
+            }
             Action::SetData => has(path, Perms::WRITE),
             Action::SetAcl => has(path, Perms::ADMIN),
             Action::Create => has(path, Perms::CREATE),
@@ -91,10 +93,64 @@ fn the_decision_is_that_of_the_model() {
     assert!(verdicts.iter().all(|count| *count > 40_000), "{verdicts:?}");
 }
 
+/// In report mode, with a tree that has only `/apps`.
+fn reloaded(old: Option<&Enforcer>, rules: [Option<AccessRules>; 2]) -> Enforcer {
+    let rules = rules.map(|it| it.map(Arc::new));
+    Enforcer::new(rules, AccessMode::Report, old, &AuthRules::default(), &[], &|path| path == "/apps").unwrap()
+}
+
+#[test]
+fn a_refusal_survives_a_reload_as_long_as_the_new_rules_would_refuse_it() {
+    let ids = [Id::new("sasl", "job")];
+    let rules = |own: &[&str], closed: &[&str]| {
+        let entry = Acl { perms: Perms::ALL, id: ids[0].clone() };
+        let own = own.iter().map(|it| (it.to_string(), vec![entry.clone()]));
+        Some(AccessRules::new(None, own.chain(closed.iter().map(|it| (it.to_string(), Vec::new()))).collect()))
+    };
+    let rows = |file: &Option<Arc<Recorded>>| {
+        let row = |it: Refusal| {
+            let paths = Vec::from_iter(it.paths.as_slice().iter().map(|it| it.path.clone())).join(" ");
+            format!("{} {} x{} {}..{}: {paths}", it.subtree.unwrap(), it.permission, it.count, it.first.0, it.last.0)
+        };
+        Vec::from_iter(file.as_ref().unwrap().table().rows.into_iter().map(row))
+    };
+    let first = reloaded(None, [None, rules(&[], &["/"])]);
+    for (now, action, path) in [
+        (5, Action::Create, "/apps"),
+        (6, Action::Read, "/apps/job/a"),
+        (7, Action::Read, "/x/y"),
+        (8, Action::Read, "/z"),
+    ] {
+        first.on_tick(ringkeeper_wire::base::WallMs(now));
+        assert!(first.allows(&Requester { ids: &ids, address: [10, 0, 0, 1].into() }, action, path.as_bytes()));
+    }
+    assert_eq!(rows(&first.candidate), ["/ create x1 5..5: /apps", "/ read x3 6..8: /apps/job/a /x/y /z"]);
+    let second = reloaded(Some(&first), [None, rules(&["/apps/job"], &["/", "/x"])]);
+    assert_eq!(rows(&second.candidate), ["/x read x1 6..8: /x/y", "/ read x1 6..8: /z"]);
+    let promoted = reloaded(Some(&second), [rules(&["/z"], &["/"]), None]);
+    assert_eq!(rows(&promoted.present), ["/ read x1 6..8: /x/y"]);
+    let table = promoted.present.unwrap().table();
+    assert_eq!((table.since.0, table.rules_since.0), (5, 8));
+}
+
+#[test]
+fn a_refusal_is_counted_once_and_stays_a_real_one_when_the_mode_changes() {
+    let closed = || Some(AccessRules::new(None, [("/".to_owned(), Vec::new())].into()));
+    let files = [closed(), closed()].map(|it| it.map(Arc::new));
+    let first = Enforcer::new(files, AccessMode::Enforce, None, &AuthRules::default(), &[], &|_| true).unwrap();
+    assert!(!first.allows(&Requester { ids: &[], address: [10, 0, 0, 1].into() }, Action::Create, b"/x"));
+    let rows = |file: Option<Arc<Recorded>>| {
+        Vec::from_iter(file.unwrap().table().rows.iter().map(|it| (it.count, it.was_enforced)))
+    };
+    assert_eq!(rows(first.candidate.clone()), [(1, false)]);
+    assert_eq!(rows(reloaded(Some(&first), [closed(), None]).present), [(1, true)]);
+}
+
 #[test]
 fn the_table_is_bounded_and_shows_no_password() {
     let rules = AccessRules::new(None, [("/".to_owned(), Vec::new())].into());
-    let enforcer = Enforcer::new(Arc::new(rules), AccessMode::Report, AuthRules::default());
+    let enforcer = reloaded(None, [Some(rules), None]);
+    let file = enforcer.present.as_ref().unwrap();
     let read = |host: u8, login: &str| {
         let ids = digest_ids(&AuthRules::default(), login.as_bytes()).unwrap();
         assert!(enforcer.allows(&Requester { ids: &ids, address: [127, 0, 0, host].into() }, Action::Read, b"/a"));
@@ -102,18 +158,18 @@ fn the_table_is_bounded_and_shows_no_password() {
     for login in ["bob:secret", "bob:secret", "only a password"] {
         read(0, login);
     }
-    let rows = enforcer.table().rows;
+    let rows = file.table().rows;
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (&*row.identity, row.count))), [("digest:bob", 2), ("digest:", 1)]);
     assert_eq!((rows[0].subtree.as_deref(), rows[0].permission), (Some("/"), "read"));
 
     let flood = |host| (0..200).for_each(|user| read(host, &format!("{user}:x")));
     flood(1);
-    assert_eq!(enforcer.table().rows.len(), 2 + limits::ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX);
+    assert_eq!(file.table().rows.len(), 2 + limits::ACCESS_REFUSAL_ROWS_PER_ADDRESS_MAX);
     (2..=30).for_each(flood);
-    let table = enforcer.table();
+    let table = file.table();
     assert_eq!(table.rows.len(), limits::ACCESS_REFUSAL_ROWS_MAX);
     assert_eq!(table.unlisted + table.rows.iter().map(|row| row.count).sum::<u64>(), 6003);
-    assert_eq!(enforcer.take_recent().map(|(count, _)| count), Some(6003));
+    assert_eq!(file.take_recent().map(|(count, _)| count), Some(6003));
 }
 
 #[test]

@@ -197,6 +197,8 @@ pub struct HostFacts {
     pub certificate_problems: Vec<String>,
     /// With TLS: the subject of the certificate that expires first, and its store.
     pub first_expiring_certificate: Option<String>,
+    /// How the files on disk differ from the configuration in force. One sentence each, without values.
+    pub configuration_differences: Vec<String>,
 }
 
 impl HostFacts {

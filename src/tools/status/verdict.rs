@@ -13,7 +13,7 @@ use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::phrases::{ACCESS_RULES, LOGIN_PROBLEM};
+use ringkeeper_wire::phrases::{ACCESS_RULES, LOGIN_PROBLEM, NOT_IN_FORCE};
 use serde::Serialize;
 
 use super::backups::Ages;
@@ -525,6 +525,15 @@ fn check_health(observed: &Observed, found: &mut Findings) {
         match server.admin.as_ref().and_then(|admin| admin.health.as_ref()) {
             Ok(health) => report_health_page(server, health, found),
             Err(why) => {
+                if server.srvr.text.lines().any(|line| line == NOT_IN_FORCE) {
+                    let next = "Run `ringkeeper check-config` on its zoo.cfg. More: `ringkeeper help RingkeeperConfigurationNotInForce`";
+                    found.add(
+                        Level::Warning,
+                        Some(server),
+                        "its files on disk are not the configuration in force",
+                        next,
+                    );
+                }
                 let what = format!("disk, memory, certificates and clock are not checked ({why})");
                 let next =
                     "That needs --admin, and a login with the ADMIN permission on /. More: `ringkeeper help status`";

@@ -109,7 +109,7 @@ fn codes() -> impl Iterator<Item = i32> {
 }
 
 fn refusal_count(rig: &Rig) -> u64 {
-    rig.shard.enforcer().unwrap().table().rows.iter().map(|row| row.count).sum()
+    rig.shard.enforcer().unwrap().files().flat_map(|it| it.table().rows).map(|row| row.count).sum()
 }
 
 #[test]
@@ -192,8 +192,8 @@ fn a_reload_applies_to_existing_and_restored_watches() {
         w.string("/missing");
         w.i64(0);
     });
-    for (mode, wanted) in
-        [(AccessMode::Report, &[CLOSED, "/apps/own", "/missing"][..]), (AccessMode::Enforce, &["/apps/own"])]
+    for (mode, wanted, refusals) in
+        [(AccessMode::Report, &[CLOSED, "/apps/own", "/missing"][..], 2), (AccessMode::Enforce, &["/apps/own"], 4)]
     {
         set_mode(&mut rig, mode);
         rig.commit(&set_data(CLOSED, b"", 1));
@@ -201,7 +201,7 @@ fn a_reload_applies_to_existing_and_restored_watches() {
         rig.send(conn, &restore);
         let events = frames(&rig.output(conn)).into_iter().filter(|it| it.xid == -1).map(|it| it.event().1);
         assert_eq!(Vec::from_iter(events), wanted);
-        assert_eq!(refusal_count(&rig), 2);
+        assert_eq!(refusal_count(&rig), refusals);
     }
 }
 
@@ -234,6 +234,85 @@ fn report_mode_records_a_plain_read_without_a_checked_login_and_a_hash_that_woul
     let conn = rig.connect();
     let requests = [auth("digest", "y:y"), get_data(1, "/", false), single(OpCode::GetAcl.code(), "/a")];
     assert_eq!(errors(&mut rig, conn, &requests.concat()), [0, 0, 0]);
-    let rows = rig.shard.enforcer().unwrap().table().rows;
+    let rows = rig.shard.enforcer().unwrap().present.as_ref().unwrap().table().rows;
     assert_eq!(Vec::from_iter(rows.iter().map(|row| (row.permission, row.count))), [("login", 2), ("admin", 1)]);
+}
+
+#[test]
+fn on_the_way_to_its_subtree_a_client_gets_the_harmless_answers_and_nothing_else() {
+    let (no_node, not_empty) = (ErrorCode::NoNode.code(), ErrorCode::NotEmpty.code());
+    let (mut rig, conn) = rig(AccessMode::Enforce);
+    let own = vec![Acl { perms: Perms::ALL, id: Id::new("digest", &digest_id(DigestAlg::Sha1, b"app:right")) }];
+    let subtrees =
+        [("/", Vec::new()), ("/apps/own", own.clone()), ("/missing/own", own)].map(|(it, rule)| (it.to_owned(), rule));
+    rig.shard.set_access(Some(Arc::new(AccessRules::new(None, subtrees.into()))), AccessMode::Enforce, rig.now.mono);
+    let stranger = rig.connect();
+    for (op, existing, missing) in [
+        (OpCode::Exists, 0, no_node),
+        (OpCode::GetAcl, 0, no_node),
+        (OpCode::Create, NODE_EXISTS, NO_AUTH),
+        (OpCode::Delete, not_empty, no_node),
+        (OpCode::GetData, NO_AUTH, no_node),
+        (OpCode::GetChildren, NO_AUTH, no_node),
+        (OpCode::GetAllChildrenNumber, NO_AUTH, no_node),
+        (OpCode::SetData, NO_AUTH, no_node),
+        (OpCode::SetAcl, NO_AUTH, no_node),
+    ] {
+        let requests = ["/apps", "/missing", "/apps/sibling"].map(|path| single(op.code(), path)).concat();
+        assert_eq!(errors(&mut rig, conn, &requests), [existing, missing, NO_AUTH], "{op}");
+        assert_eq!(errors(&mut rig, stranger, &requests), [NO_AUTH; 3], "{op}");
+    }
+    assert!(rig.mail().iter().all(|it| !matches!(it, ToReplica::Submit(_))));
+}
+
+#[test]
+fn a_candidate_changes_no_answer_and_records_each_request_once() {
+    let closed = || Some(Arc::new(AccessRules::new(Some([].into()), [("/".to_owned(), Vec::new())].into())));
+    for (code, has_rules) in codes().flat_map(|code| [(code, false), (code, true)]) {
+        let [tried, plain] = [closed(), None].map(|candidate| {
+            let (mut rig, conn) = rig(AccessMode::Enforce);
+            let present =
+                rig.shard.enforcer().unwrap().present.as_ref().map(|it| it.rules.clone()).filter(|_| has_rules);
+            rig.shard.set_access_files([present, candidate], AccessMode::Enforce, rig.now.mono);
+            rig.send(conn, &[single(code, CLOSED), single(code, "/apps/own")].concat());
+            let recorded = rig.shard.enforcer().and_then(|it| Some(it.candidate.as_ref()?.table().rows));
+            (rig.output(conn), rig.mail().len(), recorded)
+        });
+        assert_eq!((&tried.0, tried.1), (&plain.0, plain.1), "{code}");
+        let rows = tried.2.unwrap();
+        let count = |path: &str| {
+            rows.iter().flat_map(|it| it.paths.as_slice()).filter(|it| it.path == path).map(|it| it.count).sum::<u64>()
+        };
+        let (path, wanted) = if code == OpCode::Reconfig.code() { ("/zookeeper/config", 2) } else { ("/apps/own", 1) };
+        assert_eq!(count(path), wanted, "{code} {rows:?}");
+    }
+}
+
+#[test]
+fn a_resumed_sessions_login_counts_for_the_requests_that_it_follows() {
+    let read = |xid| get_data(xid, "/apps/own", false);
+    let failed = ErrorCode::AuthFailed.code();
+    for (login, later_ms, wanted) in [
+        ("app:right", None, &[0, 0, 0][..]),
+        ("app:right", Some(100), &[0, 0, 0]),
+        ("app:right", Some(300), &[NO_AUTH, NO_AUTH, 0]),
+        ("app:wrong", Some(100), &[NO_AUTH, NO_AUTH, failed]),
+        ("other:right", None, &[NO_AUTH, NO_AUTH, 0]),
+    ] {
+        let (mut rig, _) = rig(AccessMode::Enforce);
+        rig.shard.accept_late_logins();
+        let conn = rig.accept();
+        rig.send(conn, &renewal(ringkeeper_wire::base::SessionId(77)));
+        rig.grant(conn);
+        rig.output(conn);
+        let (mut requests, mut found) = ([read(1), read(2)].concat(), Vec::new());
+        if let Some(ms) = later_ms {
+            assert_eq!(errors(&mut rig, conn, &std::mem::take(&mut requests)), [0; 0]);
+            rig.pass_ms(ms);
+            rig.tick();
+            found.extend(heads(&rig.output(conn)).iter().map(|(_, error)| *error));
+        }
+        found.extend(errors(&mut rig, conn, &[requests, auth("digest", login)].concat()));
+        assert_eq!(found, wanted, "{login} {later_ms:?}");
+    }
 }

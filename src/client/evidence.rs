@@ -1,0 +1,58 @@
+//! The answer of `GET /access/evidence`: all that a member knows for `ringkeeper access suggest`. It contains password
+//! hashes.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::refusals::PathRow;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Evidence {
+    pub present: Option<Rules>,
+    pub candidate: Option<Rules>,
+    /// The refusals of both files.
+    pub rows: Vec<Row>,
+    /// The number of refusals that did not fit into the tables.
+    pub unlisted: u64,
+    /// For how long the member has recorded, and how much of that was under its rules of now.
+    pub observed_ms: u64,
+    pub unchanged_ms: u64,
+    /// The ancestors of the recorded paths, near the top of the tree. `None` if the znode does not exist now.
+    pub znodes: BTreeMap<String, Option<Znode>>,
+}
+
+/// A scheme and an id.
+pub type Identity = (String, String);
+
+#[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Rules {
+    pub users: Option<BTreeMap<String, String>>,
+    /// Each entry has an identity and its permission bits.
+    pub subtrees: BTreeMap<String, Vec<(Identity, i32)>>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Row {
+    pub identities: Vec<Identity>,
+    pub address: IpAddr,
+    pub is_admin_port: bool,
+    /// The client's login was refused, and not a request.
+    pub is_login: bool,
+    /// The requests were really refused, and not only reported.
+    pub was_enforced: bool,
+    pub paths: Vec<PathRow>,
+    pub count_without_path: u64,
+    /// In milliseconds since 1970.
+    pub first: i64,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Znode {
+    pub ctime: i64,
+    /// A container or TTL znode, which the server deletes when it is empty.
+    pub is_transient: bool,
+    /// The names of all children. `None` if there are too many, or if the ACL hides them from the caller.
+    pub children: Option<Vec<String>>,
+}

@@ -1,0 +1,94 @@
+//! Notices when the files on disk are not the configuration in force: after a failed or forgotten reload, or while a
+//! setting waits for a restart.
+//!
+//! It loads the files as SIGHUP would, and applies nothing. Loading may ask DNS and parse megabytes, so it is repeated
+//! only when one of the files has changed.
+
+use std::cell::RefCell;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use ringkeeper_config::{Config, Machine, Outside, Reloaded, Request, assemble};
+
+/// A load can fail for a cause outside the files, such as DNS. It is then repeated after this time.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+
+/// More than any file of a configuration may have.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+#[derive(Default)]
+pub(super) struct Drift {
+    /// The files of the last load, each with a hash of its content. `None` before the first load.
+    files: Option<Vec<(PathBuf, Option<u64>)>>,
+    retry_at: Option<Instant>,
+}
+
+impl Drift {
+    /// One sentence for each kind of difference, or `None` if nothing has changed since the last call. The sentences
+    /// name files and keys but no value, because a value may be a secret.
+    pub fn check(&mut self, request: &Request, running: &Config) -> Option<Vec<String>> {
+        let is_unchanged = |(path, hash): &(PathBuf, Option<u64>)| hash_of(&read(path)) == *hash;
+        let is_current = self.files.as_ref().is_some_and(|files| files.iter().all(is_unchanged));
+        // A configuration that came through a pipe cannot be read again.
+        let is_pipe = |file: &PathBuf| file.metadata().map_or(file.starts_with("/dev"), |it| !it.is_file());
+        if is_current && self.retry_at.is_none_or(|at| Instant::now() < at) || request.config_file.iter().any(is_pipe) {
+            return None;
+        }
+        let machine = NotingMachine::default();
+        let loaded = assemble(request, &machine).and_then(|new| new.startable().map(|()| new));
+        self.files = Some(machine.files.into_inner());
+        self.retry_at = loaded.is_err().then(|| Instant::now() + RETRY_AFTER);
+        Some(match loaded.map(|new| running.reloaded(&new)) {
+            Err(error) => {
+                let place = error.place.map_or("the configuration".to_owned(), |place| place.to_string());
+                vec![format!("{place} has an error, so a reload fails and the server would not start again")]
+            }
+            Ok(Err(_)) => {
+                vec!["a reload fails, because the files have a change that a running server refuses".to_owned()]
+            }
+            Ok(Ok(Reloaded { taken, waiting, .. })) => {
+                let taken =
+                    Vec::from_iter(taken.iter().filter_map(|it| it.split([':', '=']).next().map(str::to_owned)));
+                let kinds = [("a reload", taken), ("a restart", waiting)].into_iter().filter(|it| !it.1.is_empty());
+                kinds.map(|(step, keys)| format!("these changes wait for {step}: {}", keys.join(", "))).collect()
+            }
+        })
+    }
+}
+
+/// Never blocks on a pipe.
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    // `/dev/null` stands for an empty file.
+    if path == Path::new("/dev/null") { Ok(Vec::new()) } else { Machine.read_start(path, FILE_BYTES_MAX) }
+}
+
+fn hash_of(content: &io::Result<Vec<u8>>) -> Option<u64> {
+    let mut hasher = DefaultHasher::new();
+    content.as_ref().ok()?.hash(&mut hasher);
+    Some(hasher.finish())
+}
+
+/// This machine. It notes the files that are read.
+#[derive(Default)]
+struct NotingMachine {
+    files: RefCell<Vec<(PathBuf, Option<u64>)>>,
+}
+
+impl Outside for NotingMachine {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let content = read(path);
+        self.files.borrow_mut().push((path.to_owned(), hash_of(&content)));
+        content
+    }
+
+    fn resolve(&self, host: &str) -> Option<IpAddr> {
+        Machine.resolve(host)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        Machine.variable(name)
+    }
+}

@@ -1,0 +1,77 @@
+//! The commands that read what the access rules have recorded. They ask the admin ports of all members, and open no
+//! session. So they work without a quorum, and cause no refusals of their own.
+
+mod refusals;
+mod suggest;
+
+use std::process::ExitCode;
+
+pub use refusals::{RefusalsArgs, refusals};
+use ringkeeper_client::roll::at_once;
+use ringkeeper_client::{ConnectArgs, Options, http};
+use serde::de::DeserializeOwned;
+pub use suggest::{SuggestArgs, suggest};
+
+use crate::admin::{AdminAddress, AdminPorts};
+use crate::operate::with_progress;
+use crate::shell::output::note;
+
+const NOT_FOUND: &str =
+    "its admin port does not answer from here. Add that port to --admin, or run this command on its host";
+
+#[derive(Clone, Debug, clap::Args)]
+struct Members {
+    /// Admin addresses of members, separated by commas [default: found from --server, usually port 8080].
+    #[arg(long, env = "RINGKEEPER_ADMIN", value_name = "HOST:PORT")]
+    admin: Option<String>,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Each member's id, and its answer or the reason why it could not be asked. A standalone server has no id.
+type Answers<T> = Vec<(Option<String>, Result<T, String>)>;
+
+impl Members {
+    /// Fails only if the options are wrong.
+    fn ask<T: DeserializeOwned + Send>(&self, route: &str) -> Result<Answers<T>, String> {
+        let options = self.connect.options()?;
+        let ports = AdminPorts::new(&options, self.admin.as_deref())?;
+        Ok(with_progress("asking the members", || ask_all(&options, &ports, route)))
+    }
+}
+
+/// Finds one admin port, and learns the other members from it. An `identity` here is what a server reports about itself,
+/// such as its id and its member list.
+fn ask_all<T: DeserializeOwned + Send>(options: &Options, ports: &AdminPorts, route: &str) -> Answers<T> {
+    let (first, identity) = match ports.probe_best(options) {
+        Ok(found) => found,
+        Err(why) => return vec![(None, Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT)))],
+    };
+    // A standalone server has no member list, and its id is `None`.
+    let mut ids = Vec::from_iter(identity.list.iter().flat_map(|list| list.members.keys().copied().map(Some)));
+    if !ids.contains(&identity.id) {
+        ids.push(identity.id);
+    }
+    let mut found = ports.identify_others(options, &first, identity.clone());
+    found.push((first, identity));
+    at_once(&ids, |id| {
+        let admin = found.iter().find(|(_, identity)| identity.id == *id).ok_or_else(|| NOT_FOUND.to_owned());
+        (id.map(|id| id.to_string()), admin.and_then(|(admin, _)| ask_one(options, admin, route)))
+    })
+}
+
+fn ask_one<T: DeserializeOwned>(options: &Options, admin: &AdminAddress, route: &str) -> Result<T, String> {
+    let answer = http::request_logged_in(options, &admin.to_string(), "GET", route);
+    serde_json::from_value(answer.map_err(|error| error.to_string())?)
+        .map_err(|error| format!("the answer of {admin} is not understood: {error}"))
+}
+
+fn member_name(id: Option<&str>) -> String {
+    id.map_or("The server".to_owned(), |id| format!("Member {id}"))
+}
+
+fn fail(code: u8, why: &str) -> ExitCode {
+    note(&format!("ringkeeper: {why} [RK6060]"));
+    ExitCode::from(code)
+}

@@ -1,0 +1,100 @@
+//! `ringkeeper access suggest` prints an access file that keeps the present rules, and allows what the members have
+//! recorded.
+//!
+//! ```text
+//! uses.rs      who has done what, from the members' rows     grants.rs  the rules, and what a person must decide
+//! subtrees.rs  the subtrees that get a rule                  file.rs    the text
+//! ```
+
+mod file;
+mod grants;
+mod subtrees;
+#[cfg(test)]
+mod tests;
+mod uses;
+
+use std::process::ExitCode;
+
+use ringkeeper_client::evidence::Evidence;
+use ringkeeper_client::http::lacks_route;
+use ringkeeper_config::access::FILE_BYTES_MAX;
+
+use super::{Answers, Members, fail, member_name};
+use crate::shell::failure::Failure;
+use crate::shell::output::{Format, Output, note};
+use crate::shell::text::{plural, sanitize};
+
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "The output contains password hashes, so save it where only you can read it.\n\n\
+    Exit codes: 0 all members are included, 1 a member is missing or nothing can be suggested, 2 wrong usage.")]
+pub struct SuggestArgs {
+    #[command(flatten)]
+    members: Members,
+}
+
+pub fn suggest(args: &SuggestArgs) -> ExitCode {
+    let (evidence, missing) = match args.members.ask("/access/evidence").map(combine) {
+        Ok(Ok(found)) => found,
+        Ok(Err(why)) => return fail(1, &sanitize(&why, "")),
+        Err(why) => return fail(2, &why),
+    };
+    let suggestion = grants::suggest(&evidence);
+    let text = file::text(&suggestion, &evidence, &missing);
+    if text.len() > FILE_BYTES_MAX {
+        return fail(
+            1,
+            "the suggested rules are too large for an access file. Write rules for larger subtrees by hand",
+        );
+    }
+    match Output::new(Some(Format::Table)).line(text.trim_end()) {
+        Ok(()) => {}
+        Err(Failure::ExitCode(code)) => return ExitCode::from(code),
+        Err(why) => return fail(1, &format!("standard output: {why}")),
+    }
+    if let count @ 1.. = suggestion.warning_count() {
+        note(&format!("The file has {}. Read each before you enforce it.", plural(count, "warning")));
+    }
+    match missing.is_empty() {
+        true => ExitCode::SUCCESS,
+        false => fail(1, &format!("the suggestion is incomplete. {}", sanitize(&missing.join(" "), ""))),
+    }
+}
+
+/// The evidence of all members together, and a sentence about each member that has none.
+fn combine(answers: Answers<Evidence>) -> Result<(Evidence, Vec<String>), String> {
+    let (mut all, mut missing) = (None::<Evidence>, Vec::new());
+    for (id, answer) in answers {
+        let why = match (answer, &mut all) {
+            (Err(why), _) if lacks_route(&why) => "runs Apache ZooKeeper or a release before 0.7.0".to_owned(),
+            (Err(why), _) => format!("could not be asked: {why}"),
+            (Ok(Evidence { present: None, candidate: None, .. }), _) => {
+                "records nothing, because it has no ringkeeper.accessCandidateFile. See `ringkeeper help access`"
+                    .to_owned()
+            }
+            (Ok(first), None) => {
+                all = Some(first);
+                continue;
+            }
+            (Ok(next), Some(all)) if (&next.present, &next.candidate) == (&all.present, &all.candidate) => {
+                all.rows.extend(next.rows);
+                all.znodes.extend(next.znodes);
+                all.unlisted = all.unlisted.saturating_add(next.unlisted);
+                all.observed_ms = all.observed_ms.min(next.observed_ms);
+                all.unchanged_ms = all.unchanged_ms.min(next.unchanged_ms);
+                continue;
+            }
+            (Ok(_), Some(_)) => {
+                return Err(
+                    "the members have different rules, so it is not clear which rules to keep. Give them the same \
+                            files, and send them SIGHUP"
+                        .to_owned(),
+                );
+            }
+        };
+        missing.push(format!("{} {why}.", member_name(id.as_deref())));
+    }
+    match all {
+        Some(all) => Ok((all, missing)),
+        None => Err(format!("nothing can be suggested. {}", missing.join(" "))),
+    }
+}
