@@ -89,6 +89,10 @@ access:
   # Alternatively, your own Secret with the whole access file under the key `access.toml`. The chart neither checks nor extends that file.
   # After you change it, run `helm upgrade` or `kubectl rollout restart`.
   existingSecret: ""
+  # A second set of rules, which is only reported on. It works with or without the rules above, and takes the same three values.
+  # To record every request for `ringkeeper access suggest`, set subtrees to {"/": []}.
+  # A change restarts the pods, and a restart clears what a member has recorded.
+  candidate: {users: {}, subtrees: {}, existingSecret: ""}
 
 tls:
   client: &tls

@@ -1,10 +1,14 @@
 """The chart's access rules. The rendered commands of a member and of its Jobs run here, without a cluster."""
 
 import base64
+import json
+import re
 import subprocess
+import time
 import tomllib
 from contextlib import contextmanager
 
+import kubernetes_validate
 import yaml
 from api_server import cluster_with
 from chart import CHART, member, rendered, running, same
@@ -13,14 +17,16 @@ from common import HERE, expect, named, run, scratch, servers, until
 VALUES = HERE / "values/access.yaml"
 GIVEN = yaml.safe_load(VALUES.read_text())["access"]
 SASL = "auth.client.enabled=true,auth.client.serverUsers=app,auth.client.clientUser=app,settings.sessionRequireClientSASLAuth=true"
+NO_RULES = "access.users=null,access.subtrees=null"
+OBSERVING = '--set-json=access.candidate.subtrees={"/": []}'
 
 
 def with_rules(values="", *flags):
     return rendered("-f", VALUES, f"--set={values}", *flags)
 
 
-def file_of(objects):
-    return base64.b64decode(objects["Secret-access"]["data"]["access.toml"]).decode()
+def file_of(objects, secret="Secret-access"):
+    return base64.b64decode(objects[secret]["data"]["access.toml"]).decode()
 
 
 def steps(objects, prefix):
@@ -78,20 +84,91 @@ def mistakes_are_refused_before_a_pod_is_touched():
         expect(words in said, f"{values}: {said}")
 
 
+def the_candidate_is_a_file_of_its_own():
+    flag = f"--set-json=access.candidate={json.dumps(GIVEN)}"
+    alone, both = with_rules(NO_RULES, flag), with_rules("", OBSERVING)
+    same(
+        (tomllib.loads(file_of(alone, "Secret-access-candidate")), GIVEN),
+        (tomllib.loads(file_of(both, "Secret-access-candidate")), {"subtrees": {"/": []}}),
+        (tomllib.loads(file_of(both)), GIVEN),
+    )
+    expect(GIVEN["users"]["billing.eu"] not in str(alone), "a hash is readable outside the Secret")
+    expect("Secret-access" not in alone and "RINGKEEPER_ACCESS_FILE" not in member(alone)[1], "the candidate is enforced")
+    expect("candidate" not in str(with_rules("access.candidate=null")).lower(), "there is a candidate without values")
+    for it in both.values():
+        kubernetes_validate.validate(it, "1.33", strict=True)
+
+
+def the_members_get_the_candidate_and_each_change():
+    changes = "", "access.candidate.subtrees./a={world:anyone:r}", "access.candidate.subtrees./a={world:anyone:w}"
+    pods = [with_rules(it)["StatefulSet"]["spec"]["template"] for it in changes]
+    for text in "YQ==", "Yg==":
+        with cluster_with({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "mine"}, "data": {"access.toml": text}}) as flags:
+            pods.append(rendered(*flags, "--set=access.candidate.existingSecret=mine")["StatefulSet"]["spec"]["template"])
+    same((len(set(map(str, pods))), 5))
+    for pod, name in (pods[1], "zk-zookeeper-access-candidate"), (pods[-1], "mine"):
+        expect({"name": "access-candidate", "secret": {"secretName": name}} in pod["spec"]["volumes"], f"{name} is no volume")
+    container, variables = member(with_rules("existingConfigmap=own,backup.schedule=", OBSERVING))
+    [folder] = [it["mountPath"] for it in container["volumeMounts"] if it["name"] == "access-candidate"]
+    same((variables["RINGKEEPER_ACCESS_CANDIDATE_FILE"], f"{folder}/access.toml"))
+    for flag in f"-Dringkeeper.accessCandidateFile={folder}/access.toml", "-Dringkeeper.accessFile=":
+        expect(flag in variables["JVMFLAGS"], f"an own zoo.cfg lacks {flag}")
+
+
+def mistakes_in_the_candidate_are_refused_before_a_pod_is_touched():
+    for values, words in {
+        "access.candidate.mode=report": "access.candidate.mode is unknown",
+        "access.candidate.users.ann=sesame": "access.candidate.users.ann must be a hash",
+        "access.candidate.subtrees./a=world:anyone:r": "access.candidate.subtrees: the rule of /a must be a list",
+        "access.candidate.subtrees./a={digest:ann:sesame:r}": "access.candidate.subtrees: entry 1 of /a",
+        "access.candidate.subtrees./a/*={world:anyone:r}": "not a wildcard",
+        "access.candidate.existingSecret=mine": "access.candidate.existingSecret holds the whole file",
+        "access.mode=report": "applies only",
+        "image.tag=0.6.0": "before 0.7",
+        "image.tag=v0.5": "before 0.7",
+    }.items():
+        said = run("helm", "template", CHART, OBSERVING, f"--set={values}", fails=True)
+        expect(words in said and "sesame" not in said, f"{values}: {said}")
+    for values, words in {
+        "access.candidate=yes": "must be a map",
+        "access.candidate.existingSecret=mine,image.tag=0.6.0": "before 0.7",
+    }.items():
+        said = run("helm", "template", CHART, f"--set={values}", fails=True)
+        expect(words in said, f"{values}: {said}")
+    expect("Secret-access" in with_rules("image.tag=0.6.0"), "an image of 0.6 gets no rules")
+    expect("Secret-access-candidate" in rendered(OBSERVING, "--set=image.tag=0.10.0"), "a later image gets no candidate")
+    with running("replicaCount=1") as flags:
+        said = run("helm", "template", "zk", CHART, *flags, "--set=access.candidate.existingSecret=none", fails=True)
+        expect("create it first" in said, said)
+    # The enforced rules list billing.eu, but the candidate inherits no user.
+    for entry, failing in {"world:anyone:r": None, "digest:billing.eu:r": "check-candidate"}.items():
+        objects = with_rules(f"access.candidate.subtrees./a={{{entry}}}")
+        [pod] = [it["spec"]["template"]["spec"] for name, it in objects.items() if name.startswith("Job-check")]
+        containers = pod["initContainers"] + pod["containers"]
+        same(([it["name"] for it in containers], ["check", "check-candidate"]))
+        for check in containers:
+            variables = (f"{it['name']}={it['value']}" for it in check["env"] if "value" in it)
+            said = run("env", *variables, *check["command"], fails=check["name"] == failing)
+            expect(check["name"] != failing or "not in [users]" in said, said)
+
+
 @contextmanager
-def lone_member(values):
+def lone_member(values, *flags):
     """Runs the pod's command on this host. Yields the objects, a function that runs a container's command, and the admin port."""
     folder, ports = scratch(), dict(zip(("client", "follower", "election", "adminServer"), servers.unused_ports(4), strict=True))
     objects = with_rules(
-        ",".join([*(f"containerPorts.{name}={port}" for name, port in ports.items()), "replicaCount=1,preAllocSize=64", values])
+        ",".join([*(f"containerPorts.{name}={port}" for name, port in ports.items()), "replicaCount=1,preAllocSize=64", values]), *flags
     )
-    (folder / "access.toml").write_text(file_of(objects))
+    for secret, mount in {"Secret-access": "access-rules", "Secret-access-candidate": "access-candidate"}.items():
+        if secret in objects:
+            (folder / mount).mkdir()
+            (folder / mount / "access.toml").write_text(file_of(objects, secret))
     listed = objects["ConfigMap-members"]["data"]
 
     def local(text):
         text = (
             text.replace("$(LINES)", listed.get("lines", ""))
-            .replace("/access-rules", str(folder))
+            .replace("/access-", str(folder / "access-"))
             .replace("/backups", str(folder / "backups"))
         )
         return text.replace("zk-zookeeper-0.zk-zookeeper-headless.default.svc.cluster.local", "127.0.0.1")
@@ -131,6 +208,34 @@ def probes_jobs_and_backups_work_while_the_root_allows_nothing():
             execute({"env": []}, ["ringkeeper", "shell", "ls", "/"], fails=True)
 
 
+def the_candidate_records_applications_but_not_the_jobs():
+    for values in NO_RULES, f"{NO_RULES},scaling.enabled=false,backup.schedule=", "access.subtrees./={world:anyone:cdrwa}":
+        with lone_member(values, OBSERVING) as (objects, execute, admin):
+            for step in steps(objects, ("Job-members", "Job-test", "CronJob")):
+                execute(step)
+            execute({"env": []}, ["ringkeeper", "shell", "create", "/orders"])
+            command = ["ringkeeper", "access", "refusals", "--json", f"--admin=127.0.0.1:{admin}"]
+            table = json.loads(execute(steps(objects, "Job-test")[0], command))
+            same((table["refusals"], []), ({it["path"] for row in table["candidate_refusals"] for it in row["paths"]}, {"/orders"}))
+
+
+def a_pod_reports_only_a_real_difference_from_its_files():
+    """The server compares its files with its configuration every 3 s."""
+
+    def differs(admin):
+        metrics = run("curl", "-fsS", "--noproxy", "*", f"127.0.0.1:{admin}/metrics")
+        return float(re.search(r"^ringkeeper_configuration_not_in_force\S* (\S+)", metrics, re.M)[1]) > 0
+
+    for values in "", "scaling.enabled=false,backup.schedule=", SASL:
+        with lone_member(values, OBSERVING) as (objects, execute, admin):
+            for step in steps(objects, "Job-members"):
+                execute(step)
+            time.sleep(7)
+            expect(not differs(admin), f"{values}: the generated files are reported as not in force")
+            execute({"env": []}, ["sed", "-i", '$a "/more" = []', member(objects)[1]["RINGKEEPER_ACCESS_CANDIDATE_FILE"]])
+            until("the changed Secret is reported", lambda admin=admin: differs(admin), 30)
+
+
 def a_new_root_still_belongs_to_the_sasl_users():
     with lone_member("auth.client.enabled=true,auth.client.serverUsers=app") as (objects, execute, _):
         as_super = steps(objects, "Job-test")[0]
@@ -142,6 +247,11 @@ def checks():
         only_the_secret_has_the_hashes,
         the_members_get_the_file_and_each_change,
         mistakes_are_refused_before_a_pod_is_touched,
+        the_candidate_is_a_file_of_its_own,
+        the_members_get_the_candidate_and_each_change,
+        mistakes_in_the_candidate_are_refused_before_a_pod_is_touched,
         probes_jobs_and_backups_work_while_the_root_allows_nothing,
+        the_candidate_records_applications_but_not_the_jobs,
+        a_pod_reports_only_a_real_difference_from_its_files,
         a_new_root_still_belongs_to_the_sasl_users,
     )

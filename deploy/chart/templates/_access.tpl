@@ -1,13 +1,23 @@
+{{/* Puts the access file into .Values.derived.access, and the candidate file into .Values.derived.candidate. */}}
+{{- define "ringkeeper.access" -}}
+{{- $v := .Values }}{{ $d := $v.derived -}}
+{{- include "ringkeeper.checkAccess" $v -}}
+{{- include "ringkeeper.accessFile" (list . "access" $v.access "-access") -}}
+{{- include "ringkeeper.accessFile" (list . "candidate" ($v.access.candidate | default dict) "-access-candidate") -}}
+{{- if and (or $d.access $d.candidate) (not (or $v.configuration $v.existingConfigmap)) }}{{ $_ := set $d "hasSuper" true }}{{ end -}}
+{{- end -}}
+
 {{/*
-Puts the access file into .Values.derived.access, which is empty without one. `secret` names the Secret that has the file.
+(the root, a key of .Values.derived, the file's values, the suffix of its Secret): describes one file under that key.
+The description is empty without a file. `secret` names the Secret that has the file. `isExisting` is true if that Secret is the user's.
 `text` is the file, if the chart writes it. `checksum` changes with the file, so that the pods restart.
 */}}
-{{- define "ringkeeper.access" -}}
-{{- $v := .Values }}{{ $d := $v.derived }}{{ $given := $v.access }}{{ $access := dict -}}
-{{- include "ringkeeper.checkAccess" $v -}}
+{{- define "ringkeeper.accessFile" -}}
+{{- $root := first . }}{{ $v := $root.Values }}{{ $d := $v.derived }}{{ $given := index . 2 }}{{ $access := dict -}}
 {{- if $given.existingSecret -}}
-  {{- $name := tpl $given.existingSecret . -}}
-  {{- $access = dict "secret" $name "checksum" (dig "data" "access.toml" "" (lookup "v1" "Secret" $d.namespace $name) | sha256sum | trunc 8) -}}
+  {{- $name := tpl $given.existingSecret $root -}}
+  {{- $checksum := dig "data" "access.toml" "" (lookup "v1" "Secret" $d.namespace $name) | sha256sum | trunc 8 -}}
+  {{- $access = dict "secret" $name "isExisting" true "checksum" $checksum -}}
 {{- else if or $given.users $given.subtrees -}}
   {{- $subtrees := deepCopy ($given.subtrees | default dict) }}{{ $client := $v.auth.client }}{{ $lines := list -}}
   {{- /* Where SASL is required, the Jobs cannot log in as the super user. The znode's own ACL still decides who may reconfigure. */ -}}
@@ -21,39 +31,54 @@ Puts the access file into .Values.derived.access, which is empty without one. `s
   {{- $lines = append $lines "[subtrees]" -}}
   {{- range $path, $entries := $subtrees }}{{ $lines = append $lines (printf "%s = %s" (toJson $path) (toJson $entries)) }}{{ end -}}
   {{- $text := print (join "\n" $lines) "\n" -}}
-  {{- $access = dict "secret" (print $d.name "-access") "text" $text "checksum" (sha256sum $text | trunc 8) -}}
+  {{- $access = dict "secret" (print $d.name (last .)) "text" $text "checksum" (sha256sum $text | trunc 8) -}}
 {{- end -}}
-{{- $_ := set $d "access" $access -}}
-{{- if and $access (not (or $v.configuration $v.existingConfigmap)) }}{{ $_ = set $d "hasSuper" true }}{{ end -}}
+{{- $_ := set $d (index . 1) $access -}}
 {{- end -}}
 
 {{/* Refuses values that would leave the tree open, or put a password where a hash belongs. The pre-upgrade check validates the rest. */}}
 {{- define "ringkeeper.checkAccess" -}}
-{{- $given := .access }}{{ $hash := "([A-Za-z0-9+/]{26,85}([AEIMQUYcgkosw048]=|[AQgw]==)|[A-Za-z0-9+/]{64})" -}}
-{{- range keys (omit $given "mode" "users" "subtrees" "existingSecret") -}}
-  {{- fail (printf "access.%s is unknown: use mode, users, subtrees or existingSecret." .) -}}
+{{- $given := .access }}{{ $candidate := $given.candidate | default dict -}}
+{{- range keys (omit $given "mode" "users" "subtrees" "existingSecret" "candidate") -}}
+  {{- fail (printf "access.%s is unknown: use mode, users, subtrees, existingSecret or candidate." .) -}}
 {{- end -}}
-{{- range $key, $value := pick $given "users" "subtrees" -}}
-  {{- if and $value (not (kindIs "map" $value)) }}{{ fail (printf "access.%s must be a map." $key) }}{{ end -}}
+{{- if not (kindIs "map" $candidate) }}{{ fail "access.candidate must be a map." }}{{ end -}}
+{{- range keys (omit $candidate "users" "subtrees" "existingSecret") -}}
+  {{- fail (printf "access.candidate.%s is unknown: use users, subtrees or existingSecret." .) -}}
 {{- end -}}
+{{- $hasRules := or $given.existingSecret $given.users $given.subtrees -}}
+{{- $hasCandidate := or $candidate.existingSecret $candidate.users $candidate.subtrees -}}
 {{- if not (has $given.mode (list "enforce" "report")) -}}
   {{- fail "access.mode must be enforce or report." -}}
-{{- else if and (eq $given.mode "report") (not (or $given.existingSecret $given.users $given.subtrees)) -}}
+{{- else if and (eq $given.mode "report") (not $hasRules) -}}
   {{- fail "access.mode applies only to access.users, access.subtrees or access.existingSecret. For another file, set ringkeeper.accessMode." -}}
-{{- else if and $given.existingSecret (or $given.users $given.subtrees) -}}
-  {{- fail "access.existingSecret holds the whole file: remove access.users and access.subtrees." -}}
-{{- else if and (or $given.existingSecret $given.users $given.subtrees) (regexMatch `^v?0\.[1-5]($|[^0-9])` (toString .image.tag)) -}}
+{{- else if and $hasCandidate (regexMatch `^v?0\.[1-6]($|[^0-9])` (toString .image.tag)) -}}
+  {{- fail "An image before 0.7 would ignore access.candidate: raise image.tag." -}}
+{{- else if and $hasRules (regexMatch `^v?0\.[1-5]($|[^0-9])` (toString .image.tag)) -}}
   {{- fail "An image before 0.6 would ignore the access rules: raise image.tag." -}}
 {{- end -}}
+{{- include "ringkeeper.checkAccessFile" (list "access" $given) -}}
+{{- include "ringkeeper.checkAccessFile" (list "access.candidate" $candidate) -}}
+{{- end -}}
+
+{{/* (the name of one file's values, these values) */}}
+{{- define "ringkeeper.checkAccessFile" -}}
+{{- $top := first . }}{{ $given := last . }}{{ $hash := "([A-Za-z0-9+/]{26,85}([AEIMQUYcgkosw048]=|[AQgw]==)|[A-Za-z0-9+/]{64})" -}}
+{{- range $key, $value := pick $given "users" "subtrees" -}}
+  {{- if and $value (not (kindIs "map" $value)) }}{{ fail (printf "%s.%s must be a map." $top $key) }}{{ end -}}
+{{- end -}}
+{{- if and $given.existingSecret (or $given.users $given.subtrees) -}}
+  {{- fail (printf "%s.existingSecret holds the whole file: remove %s.users and %s.subtrees." $top $top $top) -}}
+{{- end -}}
 {{- range $name, $value := $given.users }}{{ if not (regexMatch (printf "^%s$" $hash) (toString $value)) -}}
-  {{- fail (printf "access.users.%s must be a hash, as `ringkeeper access add-user` writes it." $name) -}}
+  {{- fail (printf "%s.users.%s must be a hash, as `ringkeeper access add-user` writes it." $top $name) -}}
 {{- end }}{{ end -}}
 {{- $entry := printf "^(world:anyone|ip:[0-9a-fA-F.:/]+|sasl:[^:]+|x509:.+|digest:[^:]+(:%s)?):[cdrwa]+$" $hash -}}
 {{- range $path, $entries := $given.subtrees -}}
-  {{- if not (kindIs "slice" $entries) }}{{ fail (printf "access.subtrees: the rule of %s must be a list. [] allows nothing." $path) }}{{ end -}}
-  {{- if contains "*" $path }}{{ fail (printf "access.subtrees: * is not a wildcard in %s. A rule covers all znodes below its path." $path) }}{{ end -}}
+  {{- if not (kindIs "slice" $entries) }}{{ fail (printf "%s.subtrees: the rule of %s must be a list. [] allows nothing." $top $path) }}{{ end -}}
+  {{- if contains "*" $path }}{{ fail (printf "%s.subtrees: * is not a wildcard in %s. A rule covers all znodes below its path." $top $path) }}{{ end -}}
   {{- range $at, $text := $entries }}{{ if not (regexMatch $entry (toString $text)) -}}
-    {{- fail (printf "access.subtrees: entry %d of %s is not SCHEME:ID:PERMISSIONS. Put an entry with a comma in quotes." (add1 $at) $path) -}}
+    {{- fail (printf "%s.subtrees: entry %d of %s is not SCHEME:ID:PERMISSIONS. Put an entry with a comma in quotes." $top (add1 $at) $path) -}}
   {{- end }}{{ end -}}
 {{- end -}}
 {{- end -}}

@@ -92,7 +92,7 @@
 {{- $new := include "ringkeeper.variables" (include "ringkeeper.wholeEnvironment" . | fromYamlArray) | fromJson }}{{ $refs := values $new -}}
 {{- range $d.stores }}{{ $refs = concat $refs (list (dict "name" .secret "key" .Keystore) (dict "name" .secret "key" .Truststore)) }}{{ end -}}
 {{- with $d.sessionSecret }}{{ $refs = append $refs (dict "name" . "key" "secret") }}{{ end -}}
-{{- if $v.access.existingSecret }}{{ $refs = append $refs (dict "name" $d.access.secret "key" "access.toml") }}{{ end -}}
+{{- range list $d.access $d.candidate }}{{ if .isExisting }}{{ $refs = append $refs (dict "name" .secret "key" "access.toml") }}{{ end }}{{ end -}}
 {{- /* A parent chart or extraDeploy may bring a Secret in this upgrade. */ -}}
 {{- if not (or $v.extraDeploy (contains "/charts/" .Template.BasePath)) -}}
   {{- range $refs }}{{ if and (kindIs "map" .) (not .optional) (not (hasKey $d.secrets .name)) -}}

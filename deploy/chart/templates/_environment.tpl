@@ -39,6 +39,13 @@
     {{- $_ = set $plain "JVMFLAGS" (printf "%s -Dringkeeper.accessFile=%s -Dringkeeper.accessMode=%s" $plain.JVMFLAGS $file $v.access.mode) }}
   {{- end }}
 {{- end }}
+{{- if $d.candidate }}
+  {{- $file := "/access-candidate/access.toml" }}
+  {{- $_ := set $plain "RINGKEEPER_ACCESS_CANDIDATE_FILE" $file }}
+  {{- if or $v.configuration $v.existingConfigmap }}
+    {{- $_ = set $plain "JVMFLAGS" (printf "%s -Dringkeeper.accessCandidateFile=%s" $plain.JVMFLAGS $file) }}
+  {{- end }}
+{{- end }}
 {{- if $d.isLoneMember }}{{ $_ := set $plain "ZOO_STANDALONE_ENABLED" "no" }}{{ end }}
 {{- if $v.metrics.enabled }}
   {{- $_ := merge $plain (dict "ZOO_ENABLE_PROMETHEUS_METRICS" "yes" "ZOO_PROMETHEUS_METRICS_PORT_NUMBER" $ports.metrics) }}

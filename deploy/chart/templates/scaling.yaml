@@ -39,15 +39,20 @@
     {{- $variables = append $variables (dict "name" "RUNNING_LINKS" "valueFrom" $running) }}
     {{- range $tls := list 0 -1 1 }}{{ range list 0 -1 1 }}{{ $words = append $words (include "ringkeeper.links" (list $ $tls .)) }}{{ end }}{{ end }}
   {{- end }}
-  {{- /* Linux limits a variable to 128 KiB. */}}
-  {{- with $d.access.text }}{{ if lt (len .) 120000 }}
-    {{- $isHidden := and (toJson (list $v.jvmFlags $v.extraEnvVars $v.settings) | contains "digestAlg") (not (toJson $variables | contains "digestAlg")) }}
-    {{- if or $isHidden $v.extraEnvVarsCM $v.extraEnvVarsSecret $v.configuration $v.existingConfigmap }}
-      {{- $variables = append $variables (dict "name" "DIGEST_ALGORITHM_IS_UNKNOWN" "value" "yes") }}
+  {{- $isHidden := and (toJson (list $v.jvmFlags $v.extraEnvVars $v.settings) | contains "digestAlg") (not (toJson $variables | contains "digestAlg")) }}
+  {{- $isUnknown := or $isHidden $v.extraEnvVarsCM $v.extraEnvVarsSecret $v.configuration $v.existingConfigmap }}
+  {{- /* One step checks one access file, so the candidate has a step of its own. */}}
+  {{- range $name, $file := dict "check" $d.access "check-candidate" $d.candidate }}
+    {{- $rules := list }}
+    {{- /* Linux limits a variable to 128 KiB. */}}
+    {{- with $file.text }}{{ if lt (len .) 120000 }}
+      {{- if $isUnknown }}{{ $rules = list (dict "name" "DIGEST_ALGORITHM_IS_UNKNOWN" "value" "yes") }}{{ end }}
+      {{- $rules = append $rules (dict "name" "NEW_ACCESS_RULES" "value" (include "ringkeeper.accessWithoutHashes" .)) }}
+    {{- end }}{{ end }}
+    {{- if or $rules (eq $name "check") }}
+      {{- $checks = append $checks (dict "name" $name "words" $words "env" (concat $variables $rules)) }}
     {{- end }}
-    {{- $variables = append $variables (dict "name" "NEW_ACCESS_RULES" "value" (include "ringkeeper.accessWithoutHashes" .)) }}
-  {{- end }}{{ end }}
-  {{- $checks = list (dict "name" "check" "words" $words "env" $variables) }}
+  {{- end }}
 {{- end }}
 
 {{- if and $d.reconfig $d.isOldImage }}

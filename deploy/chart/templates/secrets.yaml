@@ -19,14 +19,14 @@ data:
 {{- end }}
 {{- end }}
 
-{{- with $d.access.text }}
+{{- range list $d.access $d.candidate }}{{ if .text }}
 ---
 apiVersion: v1
 kind: Secret
-{{ include "ringkeeper.metadata" (list $ (dict "name" $d.access.secret)) }}
+{{ include "ringkeeper.metadata" (list $ (dict "name" .secret)) }}
 data:
-  access.toml: {{ b64enc . | quote }}
-{{- end }}
+  access.toml: {{ b64enc .text | quote }}
+{{- end }}{{ end }}
 
 {{- if $recipes }}
 {{- $account := print $d.name "-secrets" }}{{ $metadata := include "ringkeeper.metadata" (list . (dict "name" $account "component" "secrets")) }}

@@ -24,6 +24,7 @@ spec:
     metadata:
       {{- $checksum := dict "checksum/configuration" (list (tpl $v.configuration .) $v.auth | toJson | sha256sum | trunc 8) }}
       {{- with $d.access }}{{ $_ := set $checksum "checksum/access" .checksum }}{{ end }}
+      {{- with $d.candidate }}{{ $_ := set $checksum "checksum/access-candidate" .checksum }}{{ end }}
       {{- $marks := dict "labels" $v.podLabels "annotations" (merge $checksum ($v.podAnnotations | default dict)) }}
       {{- include "ringkeeper.marks" (list . $marks) | trim | nindent 6 }}
     spec:
@@ -71,6 +72,10 @@ spec:
             {{- with $d.access }}
             {{- $volumes = append $volumes (dict "name" "access-rules" "secret" (dict "secretName" .secret)) }}
             - {name: access-rules, mountPath: /access-rules, readOnly: true}
+            {{- end }}
+            {{- with $d.candidate }}
+            {{- $volumes = append $volumes (dict "name" "access-candidate" "secret" (dict "secretName" .secret)) }}
+            - {name: access-candidate, mountPath: /access-candidate, readOnly: true}
             {{- end }}
             {{- if or $v.configuration $v.existingConfigmap }}
             {{- $volumes = append $volumes (dict "name" "config" "configMap" (dict "name" ($v.existingConfigmap | default $d.name))) }}

@@ -2,8 +2,10 @@
 {{- if $d.serves }}
 {{- $variables := include "ringkeeper.login" . | fromYamlArray }}{{ $mounts := list }}{{ $volumes := list }}{{ $flags := list }}
 {{- /* Access rules may forbid every znode to all but the super user. Any other user only opens a session, which needs a quorum too. */}}
+{{- /* A candidate file forbids nothing, but it would record the test's znodes as those of an application. */}}
+{{- $hasRules := or $d.access $d.candidate }}
 {{- $admitsSuper := and $d.hasSuper (eq $d.login "digest") (not (and $v.service.disableBaseClientPort $v.auth.client.enabled)) }}
-{{- if and $d.access $admitsSuper }}{{ $variables = include "ringkeeper.asSuper" . | fromYamlArray }}{{ end }}
+{{- if and $hasRules $admitsSuper }}{{ $variables = include "ringkeeper.asSuper" . | fromYamlArray }}{{ end }}
 {{- if $v.service.disableBaseClientPort }}
   {{- $store := $d.stores.client }}{{ $sources := list (dict "secret" (dict "name" $store.secret)) }}
   {{- $server := include "ringkeeper.variables" (include "ringkeeper.environment" . | fromYamlArray) | fromJson }}
@@ -20,7 +22,7 @@
 {{- $port := get $v.containerPorts (first $d.clientPorts) }}{{ $commands := dict }}{{ $steps := list }}
 {{- range until (int $d.count) }}
   {{- $server := printf "--server=%s-%d.%s:%v" $d.name . $d.domain $port }}
-  {{- if and $d.access (not $admitsSuper) }}
+  {{- if and $hasRules (not $admitsSuper) }}
     {{- $_ := set $commands (print "session-" .) (list "shell" "whoami" $server "--connect-timeout=45s") }}
   {{- else }}
     {{- $_ := set $commands (print "create-" .) (list "shell" "create" "--ephemeral" "--sequential" "/helm-test-" $server "--connect-timeout=45s") }}
