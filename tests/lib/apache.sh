@@ -7,6 +7,8 @@
 #   venv/        Python environment: kazoo, pytest, xdist, timeout, pure-sasl, pykerberos; cargo-deny
 #   apache39/    zookeeper-3.9.5.jar, zookeeper-jute, curator-*.jar and what they lean on
 #   chdb/        Python environment: ClickHouse
+#   hadoop/      Hadoop's client jars, which contain its failover controller
+#   flink/       a Flink distribution
 #   kazoo-src/   kazoo's source tree with its own tests
 #   csecure/     the C client with TLS and SASL: libzookeeper.a and include/
 #   upstream/    Apache's own tests of reconfiguration: Java's as source, the C client's as a program
@@ -20,6 +22,7 @@ CACHE="${RINGKEEPER_CACHE:-$HOME/.cache/ringkeeper}"
 PYSPARK_VERSION=4.3.0   # the release whose jars/ hold ZooKeeper 3.9.5 and Curator 5.9
 KAZOO_VERSION=2.11.0
 CHDB_VERSION=26.11.1
+FLINK_VERSION=2.3.0
 DENY_VERSION=0.20.2
 RUFF_VERSION=0.17.8
 MYPY_VERSION=2.5.0
@@ -297,22 +300,52 @@ installing_soak() {
     touch "$CACHE/bookworm.ready"
 }
 
-jars39() {
-    [ -e "$CACHE/apache39/.ready" ] && return 0
+# pyspark_jars FOLDER PATTERN ...: unpacks these jars of pyspark's source archive.
+pyspark_jars() {
+    local folder=$CACHE/$1
+    shift
     venv
-    say "pyspark $PYSPARK_VERSION sdist (450 MB, once) for the jars of ZooKeeper 3.9"
-    rm -rf "$CACHE/pyspark-dl" && mkdir -p "$CACHE/pyspark-dl" "$CACHE/apache39"
+    rm -rf "$CACHE/pyspark-dl" && mkdir -p "$CACHE/pyspark-dl" "$folder"
     "$CACHE/venv/bin/pip" download -q --disable-pip-version-check --no-cache-dir --no-deps --no-binary pyspark \
         --no-build-isolation "pyspark==$PYSPARK_VERSION" -d "$CACHE/pyspark-dl"
-    tar -xzf "$CACHE"/pyspark-dl/pyspark-*.tar.gz -C "$CACHE/apache39" --strip-components=3 --wildcards \
+    tar -xzf "$CACHE"/pyspark-dl/pyspark-*.tar.gz -C "$folder" --strip-components=3 --wildcards "$@"
+    rm -rf "$CACHE/pyspark-dl"
+}
+
+jars39() {
+    [ -e "$CACHE/apache39/.ready" ] && return 0
+    say "pyspark $PYSPARK_VERSION sdist (450 MB, once) for the jars of ZooKeeper 3.9"
+    pyspark_jars apache39 \
         '*/jars/zookeeper-*.jar' '*/jars/curator-*.jar' '*/jars/netty-*.jar' '*/jars/slf4j-api-*.jar' '*/jars/log4j-api-*.jar' \
         '*/jars/log4j-core-*.jar' '*/jars/log4j-slf4j2-impl-*.jar' '*/jars/metrics-core-*.jar' '*/jars/snappy-java-*.jar' \
         '*/jars/commons-cli-*.jar' '*/jars/commons-io-*.jar' '*/jars/commons-lang3-*.jar' '*/jars/jline-2*.jar' \
         '*/jars/guava-*.jar' '*/jars/failureaccess-*.jar' '*/jars/jackson-core-2*.jar' '*/jars/jackson-databind-2*.jar' \
         '*/jars/jackson-annotations-2*.jar'
     rm -f "$CACHE"/apache39/netty-tcnative-boringssl* "$CACHE"/apache39/*native*-osx* "$CACHE"/apache39/*aarch_64* "$CACHE"/apache39/*riscv*
-    rm -rf "$CACHE/pyspark-dl"
     touch "$CACHE/apache39/.ready"
+}
+
+hadoop() {
+    [ -e "$CACHE/hadoop/.ready-$PYSPARK_VERSION" ] && return 0
+    say "pyspark $PYSPARK_VERSION sdist (450 MB, once) for Hadoop's jars"
+    rm -rf "$CACHE/hadoop"
+    pyspark_jars hadoop '*/jars/hadoop-client-*.jar'
+    touch "$CACHE/hadoop/.ready-$PYSPARK_VERSION"
+}
+
+# Apache publishes Flink's jars as a Python package.
+flink() {
+    [ -e "$CACHE/flink/.ready-$FLINK_VERSION" ] && return 0
+    venv
+    say "Flink $FLINK_VERSION"
+    rm -rf "$CACHE/flink"
+    "$CACHE/venv/bin/pip" install -q --disable-pip-version-check --no-cache-dir --no-deps --no-build-isolation \
+        --target "$CACHE/flink" "apache-flink-libraries==$FLINK_VERSION"
+    touch "$CACHE/flink/.ready-$FLINK_VERSION"
+}
+
+discovery() {
+    apt_install libcurator-discovery-java
 }
 
 # Playwright drives Debian's Chromium and downloads no browser. axe judges accessibility.

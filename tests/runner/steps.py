@@ -135,6 +135,8 @@ STEPS += [
     replace(pytest("kerberos-migration", NIGHTLY, "tests/interop/test_kerberos_migration.py", "system debian jars39 kerberos pykerberos"),
             on_lto=True),
     replace(pytest("access-libraries", NIGHTLY, "tests/servers/access_libraries.py", "debian jars39 cclient goclient chdb"), on_lto=True),
+    replace(pytest("access-suggestions", NIGHTLY, "tests/servers/access_suggestions.py", "debian jars39 sasl discovery hadoop flink"),
+            on_lto=True),
     replace(pytest("storm", NIGHTLY, "tests/servers/java_storm.py", "debian jars39"), on_lto=True, runs_alone=True),
     replace(suite("learners", NIGHTLY, "python3 tests/ensemble/learners.py", "system debian venv jars39"), on_lto=True, must_count=False),
     replace(suite("packages", NIGHTLY, "python3 tests/install/run.py packages", "system debian jars39 sasl installing installing_soak"),
