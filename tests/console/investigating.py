@@ -259,7 +259,9 @@ def an_administrator_sees_who_was_refused(_, browser):
             expect(page.get_by_role("alert")).to_contain_text("access rules do not let you")
             log_in(page, "super:test")
             rows = page.get_by_role("group", name="Refusals").locator("tbody tr")
-            expect(rows.first.locator("td")).to_have_text([f"digest:{HOSTILE}", "127.0.0.1", "/apps/billing", "read", "2"])
+            requests, time = re.compile(r"^\s*read /apps/billing\s*read /apps/billing/key\s*$"), re.compile(r"\d:\d\d:\d\d")
+            cells = [f"digest:{HOSTILE}", "127.0.0.1", "/apps/billing", "read", "2", requests, time, time]
+            expect(rows.first.locator("td")).to_have_text(cells)
             judge_access(page)
             page.get_by_role("searchbox").fill("reports")
             expect(rows).to_have_count(1)

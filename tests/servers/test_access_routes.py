@@ -140,11 +140,11 @@ def test_no_route_reveals_or_changes_a_protected_znode(start, connect):
     reload(member, RULES | {VAULT: []})
     assert not reveals(ask(member, "vault", "/api/locks")[1])
     reload(member, RULES, "report")
+    earlier = get(member, None, "/access/refusals")["refusals"]
     assert reveals(ask(member, "shop", "/api/node", path=VAULT, password="wrong")[1])
-    rows = {(it["identity"], it["subtree"], it["permission"]) for it in get(member, None, "/access/refusals")["refusals"]}
-    assert rows >= {("digest:shop", None, "login"), ("digest:shop", VAULT, "read")}
-    # What is still refused survives a reload. So only the earlier requests of these two users may add rows.
-    assert {identity for identity, _, _ in rows} <= {"digest:shop", "digest:vault"}
+    changed = [it for it in get(member, None, "/access/refusals")["refusals"] if it not in earlier]
+    rows = {(it["identity"], it["subtree"], it["permission"]) for it in changed}
+    assert rows == {("digest:shop", None, "login"), ("digest:shop", VAULT, "read")}
 
 
 def test_backups_need_every_subtree_and_logins_are_checked(start, tmp_path):
