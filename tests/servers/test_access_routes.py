@@ -308,9 +308,11 @@ def test_files_that_are_not_in_force_are_reported_until_they_are(start):
     desk, member = start(1)
     rules, cfg = member.rules.read_text(), member.cfg.read_text()
 
+    def finding():
+        return next(it for it in get(member, "ops", "/api/health")["findings"] if it["title"] == "Files on disk")
+
     def expect(text):
         metric = f"\nringkeeper_configuration_not_in_force {int(bool(text))}\n".encode()
-        finding = lambda: next(it for it in get(member, "ops", "/api/health")["findings"] if it["title"] == "Files on disk")
         wait_for(repr(text), lambda: text in finding()["detail"] and metric in ask(member, None, "/metrics")[1], 60)
 
     member.rules.write_text(rules + '"/more" = []\n')
