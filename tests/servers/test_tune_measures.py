@@ -52,7 +52,8 @@ def test_a_server_tells_anybody_each_setting_that_the_advice_depends_on(ensemble
     server = with_admin_ports(ensemble, 1)[1]
     sources = "".join(it.read_text() for it in (servers.REPOSITORY / "src/cli/tune").glob("*.rs") if "tests" not in it.name)
     constants = dict(re.findall(r'const (\w+): &str = "(.*)";', sources))
-    read = {constants.get(it, it.strip('"')) for it in re.findall(r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)', sources)}
+    lookup = r'(?:member|server|it|leader)\.(?:setting|setting_is|number)\(([\w."]+)'
+    read = {constants.get(it, it.strip('"')) for it in re.findall(lookup, sources)}
     with urllib.request.urlopen(f"http://{server.admin}/member") as answer:
         assert read - {"dataDir", "dataLogDir"} == set(json.load(answer)["tuning"])
 
