@@ -135,7 +135,7 @@ impl<'a> Builder<'a> {
     /// What the client must be allowed for its use of an ancestor of its subtrees. Most such uses get a harmless answer
     /// without any entry.
     fn need_on_the_way(&mut self, id: &Id, it: &Use, all: &[Use]) -> Option<Use> {
-        let mut below = all.iter().filter(|other| other.path != it.path && is_at_or_below(&other.path, &it.path));
+        let mut below = all.iter().filter(|other| other.is_below(it));
         let znode = self.znodes.get(&it.path);
         // If the znode is gone or will go, a library that has checked for it will create it.
         let may_vanish = self.may_vanish(&it.path);
@@ -170,7 +170,7 @@ impl<'a> Builder<'a> {
         let mut creates = Vec::new();
         for it in all.iter().filter(|it| it.action == Action::Exists && !it.is_subtree && !it.was_enforced) {
             let Some(top) = tops.iter().find(|top| is_at_or_below(&it.path, top)) else { continue };
-            let is_parent = all.iter().any(|other| other.path != it.path && is_at_or_below(&other.path, &it.path));
+            let is_parent = all.iter().any(|other| other.is_below(it));
             if !is_parent || all.iter().any(|other| other.is_write() && is_at_or_below(&other.path, top)) {
                 continue;
             }

@@ -40,7 +40,7 @@ pub struct Chooser<'a> {
 }
 
 pub fn is_at_or_below(path: &str, top: &str) -> bool {
-    top == "/" || path.strip_prefix(top).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    path == top || path::is_below(path.as_bytes(), top.as_bytes())
 }
 
 /// Whether a program has made the name up, as for a sequential znode or from a UUID. Its next name will differ.

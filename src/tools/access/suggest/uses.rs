@@ -24,6 +24,10 @@ pub struct Use {
 }
 
 impl Use {
+    pub fn is_below(&self, other: &Use) -> bool {
+        path::is_below(self.path.as_bytes(), other.path.as_bytes())
+    }
+
     pub fn is_write(&self) -> bool {
         !matches!(self.action, Action::Read | Action::Exists | Action::ReadAcl)
     }
