@@ -20,7 +20,8 @@ pub(super) struct Candidacy {
     looking_since: Instant,
     /// The voters that have sent a vote since `looking_since`.
     last_votes: BTreeMap<ServerId, LastVote>,
-    /// This server is not a candidate. Cleared when a quorum could support it, or when it is in an epoch.
+    /// This server is not a candidate. Cleared when a quorum could support it, when it is in an epoch, or when
+    /// [`Election::on_epoch_accepted`] ends its step back.
     pub has_withdrawn: bool,
     /// A withdrawn server stays so for this long from the start of an election. Nonzero only during a step back.
     pub withdrawal_ms: u64,
