@@ -11,6 +11,7 @@ use ringkeeper_client::{Login, Stream};
 use socket2::{Domain, Socket, Type};
 
 use super::Run;
+use super::session::CLOSED_BY_SERVER;
 
 /// The maximum number of connections from one loopback address. An address has about 28,000 ephemeral ports.
 const CONNECTIONS_PER_SOURCE: usize = 20_000;
@@ -78,8 +79,7 @@ impl Endpoint {
     /// The error for a failed handshake. If the server closed the connection although earlier handshakes succeeded, the
     /// cause is taken to be its connection limit.
     pub fn handshake_error(&self, error: &str) -> OpenError {
-        // "fill whole buffer" is from Rust's message for an unexpected end of stream.
-        let has_hung_up = ["reset", "Broken pipe", "fill whole buffer"].iter().any(|words| error.contains(words));
+        let has_hung_up = ["reset", "Broken pipe", CLOSED_BY_SERVER].iter().any(|words| error.contains(words));
         let is_at_limit = has_hung_up && ANY_SESSION_GRANTED.load(Ordering::Relaxed);
         let why = match is_at_limit {
             true => {

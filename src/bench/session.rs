@@ -1,6 +1,6 @@
 //! A blocking session: prepares and removes the nodes a measurement needs, and opens sessions in bulk.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,9 @@ use super::wire;
 
 const NO_NODE: i32 = -101;
 const NOT_EMPTY: i32 = -111;
+
+/// The cause that an error names when the stream ends before a reply.
+pub const CLOSED_BY_SERVER: &str = "the server closed the connection";
 
 /// The timeout for a single reply.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -147,14 +150,18 @@ fn receive_handshake(server: &Endpoint, mut stream: Stream) -> Result<Opened, Op
 
 /// Reads exactly one frame, without its length.
 fn read_frame(stream: &mut Stream) -> Result<Vec<u8>, String> {
+    let cause = |error: io::Error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => CLOSED_BY_SERVER.to_string(),
+        _ => error.to_string(),
+    };
     let mut length = [0; 4];
-    stream.read_exact(&mut length).map_err(|e| e.to_string())?;
+    stream.read_exact(&mut length).map_err(cause)?;
     let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
     if length > wire::FRAME_BYTES_MAX {
         return Err(format!("the server sent a frame with the invalid length {length}"));
     }
     let mut frame = vec![0; length];
-    stream.read_exact(&mut frame).map_err(|e| e.to_string())?;
+    stream.read_exact(&mut frame).map_err(cause)?;
     Ok(frame)
 }
 
@@ -241,7 +248,7 @@ impl Session {
             .read(&mut self.inbuf[buffered_bytes..])
             .map_err(|e| format!("no reply from the server: {e}"))?;
         self.inbuf.truncate(buffered_bytes + read_bytes);
-        if read_bytes == 0 { Err("the server closed the connection".into()) } else { Ok(()) }
+        if read_bytes == 0 { Err(CLOSED_BY_SERVER.into()) } else { Ok(()) }
     }
 
     /// Sends one request and returns its error code and the body of its reply.
@@ -334,8 +341,8 @@ impl Session {
         let xid = self.next_xid();
         let mut out = Vec::new();
         wire::header_only(&mut out, xid, wire::op::CLOSE_SESSION);
-        self.stream.write_all(&out).map_err(|e| e.to_string())?;
-        read_frame(&mut self.stream).map(drop)
+        self.stream.write_all(&out).map_err(|e| format!("lost the connection: {e}"))?;
+        read_frame(&mut self.stream).map(drop).map_err(|e| format!("closeSession: {e}"))
     }
 }
 

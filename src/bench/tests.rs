@@ -210,6 +210,17 @@ fn options_of_keys_are_refused_where_there_are_none() {
 }
 
 #[test]
+fn a_connection_that_ends_before_the_reply_is_named_as_the_cause() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+    let (server_side, _) = listener.accept().unwrap();
+    server_side.shutdown(std::net::Shutdown::Write).unwrap();
+    let opened = session::Opened { stream: ringkeeper_client::Stream::new(socket, None), timeout_ms: 30_000 };
+    let outcome = session::Session::from_opened(opened).close();
+    assert_eq!(outcome, Err("closeSession: the server closed the connection".into()));
+}
+
+#[test]
 fn durations() {
     assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
     assert_eq!(parse_duration("3"), Ok(Duration::from_secs(3)));

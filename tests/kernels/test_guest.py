@@ -65,7 +65,8 @@ def test_the_replies_of_a_turn_are_sent_with_one_call(tmp_path):
             configure(guest, f"ringkeeper.engine={engine} ringkeeper.shards=1")
             assert ("only sends the replies" in serve(guest)) == (engine == "auto")
             guest.run("server=$!; strace -q -f -c -o /calls -p $server &")
-            guest.run("ringkeeper bench -q --cpu 7 --workload read -c 64 --keys 10 --warmup 0 --duration 5s --beside silent-reader")
+            guest.run("ringkeeper bench -q --cpu 7 --workload read -c 64 --keys 10 --warmup 0 --duration 5s --beside silent-reader"
+                      " || { cat /log; false; }")
             table = guest.run("kill -INT $!; wait $!; kill $server; wait $server; cat /calls")
             counts = {row[-1]: int(row[3]) for row in map(str.split, table.splitlines()) if len(row) > 4 and row[3].isdigit()}
             calls[engine] = (counts.get("sendto", 0) + counts.get("io_uring_enter", 0)) / counts["recvfrom"]
