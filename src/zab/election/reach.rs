@@ -91,8 +91,8 @@ impl Election {
         self.candidacy.was_ahead_of_a_leader = false;
     }
 
-    /// Call when this server accepts the epoch of the elected leader. A leader with a shorter log gives up at once if
-    /// it needs this server. The others then elect it again so quickly that the step back would never run out.
+    /// Call when this server accepts the epoch of the elected leader. A leader with a shorter log fails if it needs this
+    /// server. The others then elect it again so quickly that the step back would never run out.
     #[doc(hidden)]
     pub fn on_epoch_accepted(&mut self) {
         let is_ahead = log_position(&self.initial_vote) > log_position(&self.elected);
