@@ -118,6 +118,7 @@ STEPS = [
     replace(pytest("session-checker", DEFAULT, "tests/ensemble/test_session_checker.py", ""), needs_server=False),
     replace(pytest("apache-wakeup", DEFAULT, "tests/ensemble/test_apache_wakeup.py", "debian"), needs_server=False),
     replace(pytest("example-checker", DEFAULT, "tests/install/test_examples.py", ""), needs_server=False),
+    pytest("rehearsal-commands", DEFAULT, "tests/soak/rehearsal/test_pages.py", ""),
     Step("format", BOTH, [["cargo", "fmt", "--all", "--check"], ["cargo", "fmt", "--check", *LOOM_MANIFEST],
                           ["cargo", "fmt", "--check", *PORCUPINE_MANIFEST]], must_count=False),
     Step("linters", BOTH, [["python3", "tests/runner/lint.py"]], wants=["lint_python", "lint_shell", "lint_workflows"]),

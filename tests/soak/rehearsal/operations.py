@@ -105,10 +105,11 @@ def mass_deletion(world, dice):
     root = f"/data/clickhouse-{dice.randrange(8)}"
     delete(world, root)
     check("delete" in follow("deleted", "history -r", replace={"/app/config": root}), "the history does not show the deletion")
-    undo = pages.lines("deleted", "undo /app/config --yes", replace={"/app/config": root})
+    find_session = pages.lines("deleted", "undo /app/config --dry-run", "read -r session", {"/app/config": root})
+    undo = pages.lines("deleted", "undo /app/config --session $session --yes", replace={"/app/config": root}).strip()
     # If the command's member fails, the operator resumes the undo as RK8022 says.
-    resumed = f"{undo.strip()} --only-missing --to $(grep -aoPm1 'Back to \\K0x\\w+' undo.log)"
-    shell(f"{undo.strip()} &> undo.log || {{ tail -n 3 undo.log; grep -aq RK8022 undo.log; {resumed} > /dev/null; }}")
+    resumed = f"{undo.replace(' --session $session', '')} --only-missing --to $(grep -aoPm1 'Back to \\K0x\\w+' undo.log)"
+    shell(f"{find_session}{undo} &> undo.log || {{ tail -n 3 undo.log; grep -aq RK8022 undo.log; {resumed} > /dev/null; }}")
     verify_tree(world.healthy(), root)
 
 

@@ -12,8 +12,14 @@ def lines(topic, first, last=None, replace=None):
     """The commands of a page, from the one that contains `first` to the next that contains `last`."""
     # The blocks of runbooks.py need the package, which these hosts do not have.
     texts = [command.text for command in manual.commands(topic) if command.tester != "tests/install/runbooks.py"]
-    begin = next(at for at, text in enumerate(texts) if first in text)
-    end = next(at for at, text in enumerate(texts) if at >= begin and (last or first) in text)
+
+    def find(words, start):
+        found = [at for at, text in enumerate(texts) if at >= start and words in text]
+        expect(found, f"{topic}.md has no command with `{words}`")
+        return found[0]
+
+    begin = find(first, 0)
+    end = find(last or first, begin)
     script = "\n".join(texts[begin:end + 1]) + "\n"
     for old, new in (replace or {}).items():
         expect(old in script, f"{topic}.md has no `{old}` in:\n{script}")
