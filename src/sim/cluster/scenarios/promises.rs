@@ -9,6 +9,7 @@ use super::script::{CLIENT, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::hiccups::Hiccup;
+use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
 use crate::protocol::Op;
 
 fn watch() -> Op {
@@ -141,6 +142,33 @@ fn a_holder_dies_while_a_member_is_absent_since_the_start() {
         assert!(must_expire(s).is_err() && s.now_us > began + 66_000_000, "each election restarts the timeout");
         s.outwait_absent_members()?;
         must_expire(s)
+    });
+}
+
+/// A voter that a reconfiguration adds gets no relays until it joins a leader again. The next election needs its
+/// record, and so restarts the timeout of a dead client's session. Later elections must not restart it again.
+/// Without the marked branch, invariant 63 fails (a dead client's session ends in bounded time).
+#[test]
+fn a_holder_dies_after_a_voter_was_added() {
+    let plan = Plan { votes: vec![true; 4], reconfigs: true, ..fault_free_plan() };
+    scenario(&plan, "a record begins with a touch of every session", Invariant(63), |s| {
+        let change =
+            |joining, leaving: &str| Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 };
+        s.make_leader(0)?;
+        s.connect_with_timeout(0, 10_000)?;
+        s.request(change(String::new(), "4"))?;
+        s.restart(3)?;
+        s.wait_ms(2_000)?;
+        s.request(change(format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3)), ""))?;
+        s.wait_ms(2_000)?;
+        s.request(Op::Ping)?;
+        s.abandon_connection();
+        s.wait_ms(8_000)?;
+        s.pause_ms(0, 4_000);
+        s.wait_ms(9_000)?;
+        let is_alive = s.ground_truth.commits.model.sessions_at(i64::MAX).next().is_some();
+        assert!(is_alive, "the first election restarts the timeout");
+        s.must_expire_across_elections(6_000_000, |s, leader| s.hand_over(leader, None).map(drop))
     });
 }
 
