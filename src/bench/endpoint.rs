@@ -1,7 +1,7 @@
 //! Resolves the servers of `--server`, and opens TCP or TLS connections to them.
 
 use std::fmt;
-use std::io::Write;
+use std::io::{self, ErrorKind, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -64,16 +64,22 @@ impl Endpoint {
     /// Connects and writes the `first` bytes. [`Stream::finish_handshake`] must follow. `number` is the index of this
     /// connection in the benchmark run. `timeout` applies to connecting and to every later read.
     pub fn connect_and_send(&self, number: usize, timeout: Duration, first: &[u8]) -> Result<Stream, OpenError> {
-        let socket = connect(self.address, number, timeout).map_err(|e| match e.kind() {
-            std::io::ErrorKind::ConnectionReset => self.handshake_error(&e.to_string()),
-            _ => format!("cannot connect to {self}: {e}").into(),
-        })?;
+        let socket = connect(self.address, number, timeout).map_err(|e| self.connect_error(&e))?;
         socket.set_nodelay(true).map_err(|e| e.to_string())?;
         socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
         let session = self.tls.as_ref().map(|client| Session::connect(client, self.address.ip())).transpose()?;
         let mut stream = Stream::new(socket, session);
         stream.write_all(first).map_err(|e| self.handshake_error(&e.to_string()))?;
         Ok(stream)
+    }
+
+    /// A server at its limit accepts a connection and closes it at once. If that happens before `connect` returns,
+    /// Linux reports a reset or a broken pipe.
+    pub fn connect_error(&self, error: &io::Error) -> OpenError {
+        match error.kind() {
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => self.handshake_error(&error.to_string()),
+            _ => format!("cannot connect to {self}: {error}").into(),
+        }
     }
 
     /// The error for a failed handshake. If the server closed the connection although earlier handshakes succeeded, the
@@ -98,7 +104,7 @@ impl fmt::Display for Endpoint {
 }
 
 /// Connects. For a local server, later connections come from 127.0.0.2 and up, so that ports do not run out.
-fn connect(server: SocketAddr, number: usize, timeout: Duration) -> std::io::Result<TcpStream> {
+fn connect(server: SocketAddr, number: usize, timeout: Duration) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::for_address(server), Type::STREAM, None)?;
     let source = number / CONNECTIONS_PER_SOURCE;
     if source > 0 && server.is_ipv4() && server.ip().is_loopback() {

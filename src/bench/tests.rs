@@ -221,6 +221,15 @@ fn a_connection_that_ends_before_the_reply_is_named_as_the_cause() {
 }
 
 #[test]
+fn a_connection_that_is_closed_while_connecting_shows_the_limit() {
+    let address = ([127, 0, 0, 1], 1).into();
+    let server = endpoint::Endpoint { address, host: "localhost".into(), tls: None, login: None };
+    endpoint::ANY_SESSION_GRANTED.store(true, std::sync::atomic::Ordering::Relaxed);
+    let is_at_limit = |code| server.connect_error(&std::io::Error::from_raw_os_error(code)).is_at_limit;
+    assert_eq!([libc::ECONNRESET, libc::EPIPE, libc::ECONNREFUSED].map(is_at_limit), [true, true, false]);
+}
+
+#[test]
 fn durations() {
     assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
     assert_eq!(parse_duration("3"), Ok(Duration::from_secs(3)));
