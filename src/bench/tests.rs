@@ -225,8 +225,9 @@ fn a_connection_that_is_closed_while_connecting_shows_the_limit() {
     let address = ([127, 0, 0, 1], 1).into();
     let server = endpoint::Endpoint { address, host: "localhost".into(), tls: None, login: None };
     endpoint::ANY_SESSION_GRANTED.store(true, std::sync::atomic::Ordering::Relaxed);
+    // Linux's ECONNRESET, EPIPE and ECONNREFUSED.
     let is_at_limit = |code| server.connect_error(&std::io::Error::from_raw_os_error(code)).is_at_limit;
-    assert_eq!([libc::ECONNRESET, libc::EPIPE, libc::ECONNREFUSED].map(is_at_limit), [true, true, false]);
+    assert_eq!([104, 32, 111].map(is_at_limit), [true, true, false]);
 }
 
 #[test]
