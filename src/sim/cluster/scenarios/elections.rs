@@ -2,14 +2,13 @@
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 
-use super::script::{CLIENT, FOREVER_MS, set};
+use super::script::{CLIENT, FOREVER_MS, reconfig, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::lasting_faults::LastingFault;
 use crate::cluster::member::Stop;
 use crate::cluster::peers::{ELECTION_PORT, MOVED_QUORUM_PORT, QUORUM_PORT, host};
 use crate::failure::violation;
-use crate::protocol::Op;
 
 /// A one-way partition: the member can send, but receives nothing.
 const RECEIVES_NOTHING: LastingFault = LastingFault::Cut(false, true);
@@ -129,7 +128,7 @@ fn a_leaders_disk_hangs_while_an_observer_is_promoted() {
         s.stall_disk_ms(leader, FOREVER_MS);
         // Three of the four must log the list, and an observer acknowledges nothing.
         let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(Op::Reconfig { joining, leaving: String::new(), members: None, version: -1 });
+        s.send_request(reconfig(joining, ""));
         s.must_survive(leader, LastingFault::DiskHangs)
     });
 }
@@ -147,7 +146,7 @@ fn an_observer_master_is_cut_off_while_an_observer_is_promoted() {
         s.wait_ms(2_000)?;
         s.connect_to(leader)?;
         let joining = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(observer));
-        s.send_request(Op::Reconfig { joining, leaving: String::new(), members: None, version: -1 });
+        s.send_request(reconfig(joining, ""));
         s.must_survive(master, LastingFault::Cut(true, false))
     });
 }
@@ -207,17 +206,15 @@ fn two_of_five_voters_have_bad_disks_and_win_elections_by_turns() {
 fn a_joiner_is_elected_before_it_has_moved_to_its_new_port() {
     let plan = Plan { votes: vec![true; 4], reconfigs: true, ..fault_free_plan() };
     scenario(&plan, "a joiner is dialled where it listens", Invariant(39), |s| {
-        let change =
-            |joining, leaving: &str| Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 };
         s.make_leader(0)?;
         s.connect_to(0)?;
-        s.request(change(String::new(), "4"))?;
+        s.request(reconfig(String::new(), "4"))?;
         s.wait_ms(2_000)?;
         // Only members 1 and 3 log the new list of servers. They are not a quorum of the four.
         s.stall_disk_ms(0, FOREVER_MS);
         s.block_one_way(0, 2);
         let line = format!("server.4={}:{MOVED_QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
-        s.send_request(change(line, ""));
+        s.send_request(reconfig(line, ""));
         s.wait_ms(20)?;
         s.block_one_way(0, 1);
         s.send_request(set(b"only the joiner has this"));
@@ -363,7 +360,7 @@ fn a_server_without_a_vote_meets_a_leader_that_never_gets_its_quorum() {
     scenario(&plan, "a follower without a vote promises after the quorum", Invariant(39), |s| {
         s.make_leader(2)?;
         s.connect_to(2)?;
-        s.request(Op::Reconfig { joining: String::new(), leaving: "4".into(), members: None, version: -1 })?;
+        s.request(reconfig(String::new(), "4"))?;
         s.wait_ms(1_000)?;
         (0..4).for_each(|member| s.stop(member));
         let promised = Some(s.epoch().0 + 5);

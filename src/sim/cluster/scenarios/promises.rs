@@ -5,7 +5,7 @@
 //! - A dead client's session expires in bounded time, even across elections (invariant 63).
 //! - Clients stay connected through a handover or a zxid rollover (invariant 46).
 
-use super::script::{CLIENT, set};
+use super::script::{CLIENT, reconfig, set};
 use super::*;
 use crate::client::ClientState;
 use crate::cluster::hiccups::Hiccup;
@@ -152,14 +152,13 @@ fn a_holder_dies_while_a_member_is_absent_since_the_start() {
 fn a_holder_dies_after_a_voter_was_added() {
     let plan = Plan { votes: vec![true; 4], reconfigs: true, ..fault_free_plan() };
     scenario(&plan, "a record begins with a touch of every session", Invariant(63), |s| {
-        let change =
-            |joining, leaving: &str| Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 };
         s.make_leader(0)?;
         s.connect_with_timeout(0, 10_000)?;
-        s.request(change(String::new(), "4"))?;
+        s.request(reconfig(String::new(), "4"))?;
         s.restart(3)?;
         s.wait_ms(2_000)?;
-        s.request(change(format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3)), ""))?;
+        let line = format!("server.4={}:{QUORUM_PORT}:{ELECTION_PORT}:participant;0.0.0.0:2181", host(3));
+        s.request(reconfig(line, ""))?;
         s.wait_ms(2_000)?;
         s.request(Op::Ping)?;
         s.abandon_connection();

@@ -31,6 +31,10 @@ pub fn set(value: &[u8]) -> Op {
     Op::SetData { path: "/".into(), data: Some(value.into()), version: -1 }
 }
 
+pub fn reconfig(joining: String, leaving: &str) -> Op {
+    Op::Reconfig { joining, leaving: leaving.into(), members: None, version: -1 }
+}
+
 pub fn create(path: &str, acl: &[Acl]) -> Op {
     Op::Create { code: 1, path: path.into(), data: None, acl: Some(acl.into()), flags: 0, ttl: 0 }
 }
