@@ -4,8 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
-LAST = "0.6.0"
-COMMITS = {"0.3.0": "44b2b6b1", "0.4.0": "4bc5d2c0", "0.5.0": "b580ffb4", "0.6.0": "ad3e36b2"}
+LAST = "0.7.0"
+COMMITS = {"0.3.0": "44b2b6b1", "0.4.0": "4bc5d2c0", "0.5.0": "b580ffb4", "0.6.0": "ad3e36b2", "0.7.0": "26fce80d"}
 
 
 def variable(version):

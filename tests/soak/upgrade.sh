@@ -8,7 +8,7 @@
 # The way back to disk format 1 is tried with release 0.1, or with $RINGKEEPER_0_1_BIN.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(tests/lib/release.sh ad3e36b2)}
+RINGKEEPER_OLD_BIN=${RINGKEEPER_OLD_BIN:-$(tests/lib/release.sh 26fce80d)}
 third=${RINGKEEPER_0_3_BIN:-$(tests/lib/release.sh 44b2b6b1)}
 fourth=${RINGKEEPER_0_4_BIN:-$(tests/lib/release.sh 4bc5d2c0)}
 fifth=${RINGKEEPER_0_5_BIN:-$(tests/lib/release.sh b580ffb4)}
