@@ -3,11 +3,11 @@
 //! `cargo bench --bench codec`
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use ringkeeper::base::{Stat, Xid, Zxid, open_acl};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::{self, EventKind, framed};
-use ringkeeper::codec::request::{Request, RequestHeader};
-use ringkeeper::codec::{Reader, Writer, frame};
+use ringkeeper_wire::base::{Stat, Xid, Zxid, open_acl};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{self, EventKind, framed};
+use ringkeeper_wire::codec::request::{Request, RequestHeader};
+use ringkeeper_wire::codec::{Reader, Writer, frame};
 use std::hint::black_box;
 use std::time::Duration;
 

@@ -4,8 +4,8 @@
 //! `cargo bench --bench journal`
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ringkeeper::base::{Zxid, limits};
-use ringkeeper::journal::{Batch, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
+use ringkeeper_state::journal::{Batch, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
+use ringkeeper_wire::base::{Zxid, limits};
 use std::hint::black_box;
 use std::time::Duration;
 

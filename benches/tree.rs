@@ -3,13 +3,13 @@
 //! `cargo bench --bench tree`
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use ringkeeper::base::{Instant, Now, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::framed;
-use ringkeeper::codec::txn::{CreateKind, Txn, TxnHeader};
-use ringkeeper::mail::{Answer, AnswerKind, Changes, Entry, ToReplica, ToShard};
-use ringkeeper::shard::{Effects, Settings, Shard};
-use ringkeeper::tree::{Tree, TreeRules};
+use ringkeeper_machines::shard::{Effects, Settings, Shard};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, ToReplica, ToShard};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{Instant, Now, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::framed;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 use std::borrow::Cow;
 use std::hint::black_box;
 use std::sync::Arc;

@@ -6,13 +6,13 @@
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
-use ringkeeper::base::limits::MULTI_OPS_MAX;
-use ringkeeper::base::{ConnId, Id, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
-use ringkeeper::replica::{self, Effects, NoMedia, Replica, SnapshotSettings};
-use ringkeeper::snapshot::StreamChunks;
+use ringkeeper_machines::replica::{self, Effects, NoMedia, Replica, SnapshotSettings};
+use ringkeeper_state::mail::{AnswerKind, Connect, Submit, ToReplica, ToShard};
+use ringkeeper_state::snapshot::StreamChunks;
+use ringkeeper_wire::base::limits::MULTI_OPS_MAX;
+use ringkeeper_wire::base::{ConnId, Id, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 const SESSION: Origin = Origin { shard: ShardId(0), conn: ConnId { slot: 1, generation: 1 } };
 

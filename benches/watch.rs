@@ -3,9 +3,9 @@
 //! `cargo bench --bench watch`
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringkeeper::base::HashSecret;
-use ringkeeper::codec::reply::EventKind;
-use ringkeeper::watch::{Mode, WatchTable};
+use ringkeeper_state::watch::{Mode, WatchTable};
+use ringkeeper_wire::base::HashSecret;
+use ringkeeper_wire::codec::reply::EventKind;
 use std::hint::black_box;
 use std::time::Duration;
 

@@ -1,34 +1,11 @@
 //! ringkeeper: a coordination service that Apache ZooKeeper's clients cannot tell from the original.
 //!
 //! This library has a blocking [`client`], and a server for [`testing`]. For an asynchronous client, use the crate
-//! `zookeeper-client`. Every released path is kept in later releases; of the crates behind this one, only the documented
-//! items of `ringkeeper-client` have that promise.
+//! `zookeeper-client`. The server's own crates are internal, and change in any release.
 
-#[doc(hidden)]
-mod compatibility;
-mod former;
-
-#[doc(hidden)]
-pub use compatibility::*;
-
-/// Ids, time, error codes, paths, ACLs and limits.
+/// The error codes of the protocol.
 pub mod base {
-    pub use ringkeeper_wire::base::{
-        Acl, AclList, AuthIds, ConnId, ErrorCode, HashSecret, Id, Instant, KeyedHash, LinkId, Now, OPEN_ACL, Origin,
-        PeerAddress, Perms, ServerId, SessionId, ShardId, SplitMix64, Stat, Throttle, WallMs, Xid, Zxid, open_acl,
-        path,
-    };
-
-    #[doc(hidden)]
-    pub use crate::former::base::*;
-
-    /// Bounds that several crates share.
-    pub mod limits {
-        pub use ringkeeper_wire::base::limits::*;
-
-        #[doc(hidden)]
-        pub use crate::former::limits::*;
-    }
+    pub use ringkeeper_client::ErrorCode;
 }
 
 /// A client for any server of the protocol. Each call sends its request at once, and `wait` returns the reply.
@@ -50,16 +27,7 @@ pub mod base {
 /// assert_eq!(client.children_page("/jobs", "b", 2, Details::default()).wait()?.names, ["c"]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-pub mod client {
-    pub use ringkeeper_client::{
-        ANY_VERSION, Change, ChildrenPage, Client, ConnectArgs, Details, Done, Error, Event, EventKind, Keytab,
-        Lifetime, Login, NewNode, Node, Options, Pending, Reconfig, Refusal, State, Status, Store, Stores, TlsClient,
-        User, Watch, WatchType, open_store, parse_address, pipelined, read_password,
-    };
-
-    #[doc(hidden)]
-    pub use ringkeeper_client::{Stream, ask, field, http, roll};
-}
+pub use ringkeeper_client as client;
 
 /// A real server for your tests.
 ///

@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper::bench::answers::Answers;
-use ringkeeper::bench::wire::{self, op};
+use ringkeeper_bench::answers::Answers;
+use ringkeeper_bench::wire::{self, op};
 
 use super::disk::Batch;
 

@@ -7,8 +7,8 @@ use std::os::fd::BorrowedFd;
 
 use super::clients::{Client, Clients, Id};
 use super::disk::{Batch, Disk};
-use ringkeeper::base::limits;
-use ringkeeper::bench::answers::Answers;
+use ringkeeper_bench::answers::Answers;
+use ringkeeper_wire::base::limits;
 
 pub struct Commit {
     disk: Disk,

@@ -95,7 +95,7 @@ impl Disk {
         let (theirs, ring) = (file.clone(), bell.clone());
         std::thread::Builder::new().name("disk".into()).spawn(move || {
             // Short time slices let this thread run promptly after a wake-up, as in src/server/disk/journal_thread.rs.
-            ringkeeper::runtime::ask_for_short_slices();
+            ringkeeper_server::ask_for_short_slices();
             for (batch, at) in batches {
                 let written = write(&theirs, batch, at);
                 if durable.send(written).is_err() || rustix::io::write(&ring, &1u64.to_ne_bytes()).is_err() {

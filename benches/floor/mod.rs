@@ -29,7 +29,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ringkeeper::bench::answers::Answers;
+use ringkeeper_bench::answers::Answers;
 use socket2::SockRef;
 
 /// The size of the value in each read reply. It matches the load generator's default.
@@ -70,7 +70,7 @@ pub fn run(args: &FloorArgs) -> Result<(), String> {
         return Err("a floor with --role has no io_uring engine; use --engine epoll".into());
     }
     // Grow the file descriptor table now. Otherwise its growth would delay the first thousand connections.
-    ringkeeper::runtime::make_room();
+    ringkeeper_server::make_room();
     let disk = disk::Disk::start(&args.file).map_err(|e| format!("{}: {e}", args.file.display()))?;
     // Join before listening, so that an open client port means that the member serves.
     let join = |(role, port)| ensemble::join(role, port).map_err(|e| format!("quorum port {port}: {e}"));

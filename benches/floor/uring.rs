@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use io_uring::types::Fd;
 use io_uring::{IoUring, cqueue, opcode, squeue};
-use ringkeeper::bench::answers::Answers;
-use ringkeeper::runtime::Buffers;
+use ringkeeper_bench::answers::Answers;
+use ringkeeper_server::Buffers;
 use rustix::io::Errno;
 use rustix::net::{SendFlags, send};
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use fleet::{Arrivals, Errand};
-use ringkeeper::codec::opcode::OpCode;
 use ringkeeper_sys::affinity;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 #[derive(Parser)]
 struct Options {
@@ -122,7 +122,7 @@ impl Drop for Server {
     }
 }
 
-fn request(op: OpCode, record: impl FnOnce(&mut ringkeeper::codec::Writer<'_>)) -> Vec<u8> {
+fn request(op: OpCode, record: impl FnOnce(&mut ringkeeper_wire::codec::Writer<'_>)) -> Vec<u8> {
     wire::frame(|w| {
         w.i32(1);
         w.i32(op.code());

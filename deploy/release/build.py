@@ -35,7 +35,6 @@ def compiled(machine):
     places = {Path(os.environ.get("CARGO_HOME", Path.home() / ".cargo")): "/cargo", ROOT: "/ringkeeper"}
     flags = "\x1f".join(f"--remap-path-prefix={path}={name}" for path, name in places.items())
     run("cargo", "build", "--profile", "lto", "--locked", "--bin", "ringkeeper", "--target", target, "--target-dir", ROOT / "target",
-        "--no-default-features",
         "--config", f'target.{target}.linker="{machine}-linux-gnu-gcc"', cwd=ROOT, env=os.environ | {"CARGO_ENCODED_RUSTFLAGS": flags})
     return ROOT / "target" / target / "lto/ringkeeper"
 

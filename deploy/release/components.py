@@ -18,7 +18,7 @@ VENDORED = [("htm", "3.1.1", "Apache-2.0 AND MIT"), ("uplot", "1.6.32", "MIT")]
 def resolve(material: Material) -> tuple[dict[str, Any], dict[str, set[str]], str]:
     """The crates of the binary by their ids, the dependencies of each, and the id of the binary's own crate."""
     target = f"{material.machine}-unknown-linux-gnu"
-    facts = json.loads(run("cargo", "metadata", "--locked", "--no-default-features", "--format-version", "1", "--filter-platform", target, cwd=ROOT))
+    facts = json.loads(run("cargo", "metadata", "--locked", "--format-version", "1", "--filter-platform", target, cwd=ROOT))
     packages = {package["id"]: package for package in facts["packages"]}
     needs = {node["id"]: needed(node) for node in facts["resolve"]["nodes"]}
 

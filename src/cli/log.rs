@@ -16,7 +16,6 @@ use tracing_subscriber::prelude::*;
 use tracing_subscriber::{Registry, reload};
 
 use super::args::{LogArgs, LogFormat};
-use super::log_targets;
 
 /// The handle for changing the filter. Set only if neither `--log-level` nor `RUST_LOG` is given.
 static FILTER_HANDLE: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -31,7 +30,7 @@ pub fn start(args: &LogArgs) -> Outcome {
         let error = CommandError::new("RK1007", format!("{source} {text}: {reason}")).with_exit_code(2);
         error.hint("write error, warn, info, debug or trace")
     })?;
-    let (filter, handle) = reload::Layer::new(log_targets::resolve(&filter));
+    let (filter, handle) = reload::Layer::new(filter);
     if uses_zoo_cfg_level {
         FILTER_HANDLE.get_or_init(|| handle);
     }

@@ -14,7 +14,6 @@ pub mod health;
 pub mod huge_pages;
 pub mod kerberos;
 pub mod log;
-mod log_targets;
 pub mod manual;
 pub mod profile;
 pub mod suggest;

@@ -64,12 +64,10 @@ enum Method {
 }
 
 impl ConnectArgs {
-    #[doc(hidden)]
     pub const DEFAULT_SERVER: &str = "127.0.0.1:2181";
 
     /// Whether [`ConnectArgs::options`] can be called again. That is true if all stores and password files are regular
     /// files. A pipe can be read only once.
-    #[doc(hidden)]
     pub fn is_rereadable(&self) -> bool {
         self.stores.files().chain(&self.login.password_file).all(|it| it.is_file())
     }

@@ -33,7 +33,6 @@ pub struct ChildrenPage {
 const KEEPER_WRITES: u8 = 0x18;
 
 impl Client {
-    #[doc(hidden)]
     pub fn abilities(&self) -> Result<Abilities, Error> {
         let asked = [announced::FEATURES, announced::FEATURE_FLAGS];
         let [features, flags] = asked.map(|path| self.read(OpCode::GetData, path.to_owned(), None, node));
@@ -61,7 +60,6 @@ impl Client {
     }
 
     /// Succeeds without a change if the znode exists. It must be neither sequential nor have a TTL.
-    #[doc(hidden)]
     pub fn create_if_absent(&self, node: NewNode) -> Pending<()> {
         let change = Change::Create(node);
         let Some(path) = change.server_path(self.options()) else { return self.bad_path_reply() };
@@ -70,7 +68,6 @@ impl Client {
     }
 
     /// Deletes a subtree of at most `limit` znodes in one transaction.
-    #[doc(hidden)]
     pub fn delete_tree(&self, path: &str, limit: usize) -> Pending<()> {
         self.with_server_path(path, |path| {
             let encode = |w: &mut Writer<'_>| {

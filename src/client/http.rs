@@ -8,11 +8,9 @@ use std::io::{self, ErrorKind, Read};
 use std::net::IpAddr;
 use std::time::Instant;
 
-#[doc(hidden)]
 pub use login::{Otherwise, authorization, warn_of_unused_login};
 use ringkeeper_wire::base::PeerAddress;
 use serde_json::Value;
-#[doc(hidden)]
 pub use transfer::{Head, Transfer};
 
 use super::codes::{Code, Coded};
@@ -40,13 +38,11 @@ pub fn request(options: &Options, server: &str, method: &str, target: &str) -> R
 
 /// Like [`request`], with any kind of login. If the port does not support the login, a GET is sent without it, and
 /// other methods fail.
-#[doc(hidden)]
 pub fn request_logged_in(options: &Options, server: &str, method: &str, target: &str) -> Result<Value, Error> {
     request_with_code(options, server, method, target).map_err(|it| it.error)
 }
 
 /// Like [`request_logged_in`], but an error also carries the server's error code.
-#[doc(hidden)]
 pub fn request_with_code(options: &Options, server: &str, method: &str, target: &str) -> Answer {
     let otherwise = if method == "GET" { Otherwise::Warn } else { Otherwise::Fail };
     ask(authorization(options, server, otherwise)?.as_deref(), options, server, method, target)
@@ -54,7 +50,6 @@ pub fn request_with_code(options: &Options, server: &str, method: &str, target: 
 
 /// Whether an error message from [`request`] means that the server does not have the requested URL path. It looks for
 /// the two endings that this file appends to such a message, so the server's own wording does not matter.
-#[doc(hidden)]
 pub fn lacks_route(error: &str) -> bool {
     error.ends_with(NEEDS_RINGKEEPER) || error.ends_with(LACKS_ROUTE)
 }
@@ -118,7 +113,6 @@ fn with_scheme<T>(
     }
 }
 
-#[doc(hidden)]
 pub fn is_on_this_host(address: &PeerAddress) -> bool {
     address.host == "localhost" || address.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }

@@ -142,7 +142,6 @@ impl Roll {
     /// connections still work, but a stop can cause an election, which needs new connections. The check then passes
     /// only for members that answer "not currently serving". A member that does not answer at all may still be part of
     /// the quorum.
-    #[doc(hidden)]
     pub fn may_stop(&self, ids: &[ServerId], certificate_problem: Option<&str>) -> Result<(), String> {
         self.has_quorum(&self.view, ids)?;
         match certificate_problem.filter(|_| ids.iter().any(|id| self.answers.get(id) != Some(&Answer::NotServing))) {
@@ -153,7 +152,6 @@ impl Roll {
 }
 
 /// Extracts the certificate problems from an answer to `srvr`.
-#[doc(hidden)]
 pub fn certificate_problems(srvr: &str) -> impl Iterator<Item = &str> {
     srvr.lines().filter_map(|line| line.strip_prefix("Certificate problem: "))
 }

@@ -21,7 +21,6 @@ pub trait Outside {
     /// The bytes of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
     /// The first `limit` bytes of a file.
-    #[doc(hidden)]
     fn read_start(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
         let mut bytes = self.read(path)?;
         bytes.truncate(limit);

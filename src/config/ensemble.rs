@@ -304,7 +304,6 @@ const EVEN_VOTER_COUNT: &str =
     "an even number of participants tolerates no more failures than the odd number below it; prefer an odd number";
 
 /// The warning for an ensemble with this number of voters.
-#[doc(hidden)]
 pub fn size_warning(voters: usize) -> Option<&'static str> {
     match voters {
         0 => None,

@@ -22,7 +22,6 @@
 //! topology.rs, cgroup.rs                     the host's CPUs and limits
 //! placement.rs, thread_plan.rs               assign threads to CPUs
 //! history_files.rs     disk access for the history of znodes
-//! former.rs            accessors kept for users of earlier releases
 //! error.rs             errors and notices
 //! ```
 //!
@@ -39,7 +38,6 @@ mod draft;
 pub mod ensemble;
 pub mod environment;
 pub mod error;
-mod former;
 mod gather;
 mod history;
 pub mod history_files;

@@ -303,20 +303,17 @@ pub(super) fn resolve_quorum_sasl_hosts(draft: &mut Draft) {
 
 impl super::Config {
     /// The keytabs with which the server checks the tickets of clients and members.
-    #[doc(hidden)]
     pub fn accepting_keytabs(&self) -> Vec<&Keytab> {
         let of_clients = self.auth.login.iter().filter_map(|login| login.mechanism.keytab());
         of_clients.chain(self.quorum.guard.iter().filter_map(|guard| guard.callers.keytab())).collect()
     }
 
     /// The keytab with which the server logs in to other members.
-    #[doc(hidden)]
     pub fn calling_keytab(&self) -> Option<&Keytab> {
         self.quorum.guard.as_ref()?.account.as_ref()?.keytab()
     }
 
     /// All keytabs, each once. Empty without Kerberos.
-    #[doc(hidden)]
     pub fn keytabs(&self) -> Vec<&Keytab> {
         let mut keytabs = self.accepting_keytabs();
         keytabs.extend(self.calling_keytab());

@@ -59,9 +59,7 @@ pub struct ServerConfig {
     /// Whether violations of the access rules are refused or only reported.
     pub access_mode: AccessMode,
     /// A second access file, which is only reported on. `candidate_rules` holds its parsed contents.
-    #[doc(hidden)]
     pub candidate_file: Option<PathBuf>,
-    #[doc(hidden)]
     pub candidate_rules: Option<Arc<AccessRules>>,
 }
 

@@ -52,17 +52,9 @@ pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Re
 /// Reads an uncompressed snapshot. Returns its tree and its last zxid, which is [`Zxid::ZERO`] if the file records no
 /// zxid. Paths and data longer than `field_bytes_max` are refused. `report_progress` gets a line of progress every two
 /// seconds.
-pub fn read_backup(
-    source: impl Read,
-    rules: TreeRules,
-    field_bytes_max: usize,
-    report_progress: &mut dyn FnMut(&str),
-) -> Result<(Tree, Zxid), ConvertError> {
-    read_backup_within(source, (rules, field_bytes_max, None), report_progress).map(|(tree, zxid, _)| (tree, zxid))
-}
-
-/// As [`read_backup`], and also returns which ensemble the backup came from. If `rules` has a server's limits, reading
-/// fails as soon as the tree needs more memory than they allow.
+///
+/// Also returns which ensemble the backup came from. If `rules` has a server's limits, reading fails as soon as the tree
+/// needs more memory than they allow.
 pub fn read_backup_within(
     source: impl Read,
     rules: Rules,

@@ -101,7 +101,6 @@ fn check_logs(apache_dir: &Path, apache_log_dir: Option<&Path>) -> Result<(), Co
 }
 
 /// Reads and checks Apache's data as [`import()`] does, and writes nothing.
-#[doc(hidden)]
 pub fn rehearse_import(
     dir: &Path,
     log_dir: &Path,

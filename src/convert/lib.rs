@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use apache_log::each_apache_transaction;
-pub use apache_snapshot::{backup_bytes, read_backup, read_backup_within, write_backup};
+pub use apache_snapshot::{backup_bytes, read_backup_within, write_backup};
 pub use compression::is_packed;
 pub use export::export;
 pub use import::{ImportOptions, import, read_apache, read_apache_snapshot, rehearse_import, write_snapshot};

@@ -38,7 +38,6 @@
 mod clients;
 mod disk;
 mod executor;
-mod former;
 mod peers;
 #[cfg(test)]
 mod skip;

@@ -10,7 +10,6 @@ pub mod end_session;
 pub mod error;
 pub mod history;
 pub mod operate;
-#[doc(hidden)]
 pub mod service;
 pub mod shell;
 pub mod status;

@@ -28,7 +28,6 @@ pub mod card;
 mod committed_log;
 pub mod detector;
 mod election;
-mod former;
 mod leader;
 mod learner;
 mod learners;

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::codec::opcode::OpCode;
 use zookeeper_client as zk;
 
 use crate::support::{OPEN, Server, TIMEOUT, figure};

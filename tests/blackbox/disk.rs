@@ -15,8 +15,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringkeeper::base::ErrorCode;
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::base::ErrorCode;
+use ringkeeper_wire::codec::opcode::OpCode;
 use rustix::process::Signal;
 use support::{OPEN, Server, TIMEOUT, scratch};
 use wire::Raw;
@@ -279,7 +279,7 @@ fn create(xid: i32, path: &str) -> Vec<u8> {
         w.i32(OpCode::Create.code());
         w.string(path);
         w.buffer(Some(b""));
-        w.acl(&ringkeeper::base::open_acl());
+        w.acl(&ringkeeper_wire::base::open_acl());
         w.i32(0);
     })
 }

@@ -7,7 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_K, BPF_LD, BPF_RET, BPF_W, sock_filter, sock_fprog};
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::codec::opcode::OpCode;
 use rustix::process::Signal;
 use zookeeper_client as zk;
 

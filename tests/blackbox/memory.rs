@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use ringkeeper::base::{Acl, ErrorCode, Id, Perms, open_acl};
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::{multi_end, multi_header};
+use ringkeeper_wire::base::{Acl, ErrorCode, Id, Perms, open_acl};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{multi_end, multi_header};
 use rustix::process::Signal;
 
 use crate::support::{Server, TIMEOUT, figure, skip, until};

@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;
 
-use ringkeeper::base::Zxid;
-use ringkeeper::runtime::DataDirs;
+use ringkeeper_server::DataDirs;
+use ringkeeper_wire::base::Zxid;
 use rustix::process::Signal;
 
 use crate::support::{OPEN, Server, TIMEOUT, free_port, scratch, wait_for};

@@ -9,11 +9,11 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use ringkeeper::base::ErrorCode;
 use ringkeeper::client::{
     ANY_VERSION, Change, Client, Details, Error, Event, Lifetime, NewNode, Options, Refusal, State,
 };
 use ringkeeper::testing::TestServer;
+use ringkeeper_wire::base::ErrorCode;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::SeqCst};
 use std::thread;
 
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use crate::support::Server;
 use crate::wire::{self, Raw};

@@ -11,12 +11,12 @@ use std::borrow::Cow;
 use std::cell::Cell;
 use std::sync::Arc;
 
-use ringkeeper::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::txn::{CreateKind, Txn, TxnHeader};
-use ringkeeper::mail::{Answer, AnswerKind, Changes, Entry, ToShard};
-use ringkeeper::shard::{Effects, Settings, Shard};
-use ringkeeper::tree::{Tree, TreeRules};
+use ringkeeper_machines::shard::{Effects, Settings, Shard};
+use ringkeeper_state::mail::{Answer, AnswerKind, Changes, Entry, ToShard};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{ConnId, Instant, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, open_acl};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::txn::{CreateKind, Txn, TxnHeader};
 
 struct Counting;
 

@@ -6,13 +6,13 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use ringkeeper::admin::Word;
-use ringkeeper::base::limits;
-use ringkeeper::config::keys::{Class, KEYS, Origin, Reading};
-use ringkeeper::config::{
+use ringkeeper_config::keys::{Class, KEYS, Origin, Reading};
+use ringkeeper_config::{
     Config, ConfigError, ConfigErrorKind, NoticeLevel, Outside, Place, Request, Role, Setting, assemble, placement,
 };
-use ringkeeper::mail::metrics::Limit;
+use ringkeeper_machines::admin::Word;
+use ringkeeper_state::mail::metrics::Limit;
+use ringkeeper_wire::base::limits;
 
 /// A machine made of maps.
 #[derive(Default)]
@@ -67,9 +67,9 @@ fn warnings(config: &Config) -> Vec<String> {
     loud.map(|notice| notice.to_string()).collect()
 }
 
-use ringkeeper::sasl::{Account, Mechanism, User, Users};
-use ringkeeper::tls::{ClientAuth, Protocol};
-use ringkeeper::tree::auth::DigestAlg;
+use ringkeeper_auth::sasl::{Account, Mechanism, User, Users};
+use ringkeeper_auth::tls::{ClientAuth, Protocol};
+use ringkeeper_state::tree::auth::DigestAlg;
 
 #[test]
 fn a_minimal_file_gives_the_defaults() {

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Parser;
-use ringkeeper::bench::wire::{self, op};
+use ringkeeper_bench::wire::{self, op};
 
 #[derive(Parser)]
 struct Cli {

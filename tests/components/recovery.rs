@@ -1,9 +1,9 @@
 //! The journal after a bad night: torn, flipped, shuffled and shortened, it gives back every record that landed,
 //! or says where it is damaged. Never silently less.
 
-use ringkeeper::base::{Instant, SessionId, WallMs, Xid, Zxid, limits};
-use ringkeeper::codec::txn::{self, Txn, TxnHeader};
-use ringkeeper::journal::{Batch, Damage, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
+use ringkeeper_state::journal::{Batch, Damage, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
+use ringkeeper_wire::base::{Instant, SessionId, WallMs, Xid, Zxid, limits};
+use ringkeeper_wire::codec::txn::{self, Txn, TxnHeader};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 

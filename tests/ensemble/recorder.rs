@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use futures_lite::future::poll_once;
-use ringkeeper::base::SplitMix64;
+use ringkeeper_wire::base::SplitMix64;
 use rustix::time::{ClockId, clock_gettime};
 use zookeeper_client as zk;
 

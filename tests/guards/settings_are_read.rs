@@ -5,7 +5,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringkeeper::config::keys::{Class, KEYS};
+use ringkeeper_config::keys::{Class, KEYS};
 
 /// Settings with one possible value. Any other stops the start, so there is nothing to store.
 const ONLY_CHECKED: &[&str] = &["electionAlg"];

@@ -111,13 +111,8 @@ fn a_release_has_neither_the_simulator_nor_helpers_for_tests() {
         for line in table(&format!("{name}/Cargo.toml"), "dependencies") {
             // With this feature anybody could make a `Durable`.
             assert!(!line.contains("testing"), "{name}: {line}");
-            assert!(!line.starts_with("ringkeeper-sim") || name == ".." && line.contains("optional"), "{name}: {line}");
+            assert!(!line.starts_with("ringkeeper-sim"), "{name}: {line}");
         }
-    }
-    // rustc links only the crates that a program names.
-    for path in sources(&src().join("cli")).into_iter().chain([src().join("main.rs")]) {
-        let text = fs::read_to_string(&path).unwrap();
-        assert!(!text.contains("ringkeeper_sim::") && !text.contains("use ringkeeper::"), "{}", path.display());
     }
 }
 

@@ -12,6 +12,6 @@ if [ ! -d "$(rustc --print target-libdir --target $target)" ]; then
     export RUSTC_WRAPPER=$PWD/tests/lib/older_rustc.sh
     flags=(--ignore-rust-version)
 fi
-cargo build --profile "$profile" --locked --no-default-features --bin ringkeeper --target $target --target-dir target "${flags[@]}" \
+cargo build --profile "$profile" --locked --bin ringkeeper --target $target --target-dir target "${flags[@]}" \
     --config "target.$target.linker=\"aarch64-linux-gnu-gcc\""
 echo "$PWD/target/$target/${profile/#dev/debug}/ringkeeper"

@@ -32,14 +32,14 @@ def second_tier(*selection: str, filters: Iterable[str] = ()) -> list[str]:
 
 def build_command(tests: Iterable[str]) -> list[str]:
     """The example makes cargo choose the features that tests need, so that no package is built in two ways."""
-    words = ["--keep-going", "--message-format=json-render-diagnostics", "--bins", "--examples", "--no-default-features"]
+    words = ["--keep-going", "--message-format=json-render-diagnostics", "--bins", "--examples"]
     for test in sorted(tests):
         words += ["--test", test]
     return command("build", *words, "--config", "tests/runner/optimized.toml")
 
 
 def lto_command() -> list[str]:
-    return ["cargo", "build", "--profile", "lto", "--locked", "--no-default-features", "--package", "ringkeeper",
+    return ["cargo", "build", "--profile", "lto", "--locked", "--package", "ringkeeper",
             "--message-format=json-render-diagnostics"]
 
 

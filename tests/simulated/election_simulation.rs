@@ -1,7 +1,7 @@
 //! Simulation of an ensemble whose leaders die under load. `cluster_simulation.rs` tells how to choose the seeds.
 
-use ringkeeper::sim::Sabotage;
-use ringkeeper::sim::cluster::run_elections as run;
+use ringkeeper_sim::Sabotage;
+use ringkeeper_sim::cluster::run_elections as run;
 
 use crate::seeds;
 

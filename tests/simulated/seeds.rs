@@ -1,14 +1,11 @@
 //! Runs the simulator over many seeds, and reports the progress.
 
-#[path = "../../src/cli/log_targets.rs"]
-mod log_targets;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ringkeeper::sim::{Invariant, Sabotage, Summary, Violation};
+use ringkeeper_sim::{Invariant, Sabotage, Summary, Violation};
 use ringkeeper_wire::{marks, tier};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
@@ -17,7 +14,7 @@ use tracing_subscriber::prelude::*;
 #[global_allocator]
 static ALLOCATOR: ringkeeper_sys::recycler::Recycler = ringkeeper_sys::recycler::Recycler;
 
-/// [`ringkeeper::sim::run`] or [`ringkeeper::sim::run_alone`].
+/// [`ringkeeper_sim::run`] or [`ringkeeper_sim::run_alone`].
 type Simulate = fn(u64, Option<Sabotage>) -> Result<Summary, Box<Violation>>;
 
 /// After so many violations no run begins any more: one bug seldom breaks a single run.
@@ -84,7 +81,6 @@ pub fn replay(simulate: Simulate) {
     let asked = number("RINGKEEPER_SEED");
     if asked.is_some() {
         let shown: Targets = std::env::var("RUST_LOG").unwrap_or_default().parse().expect("RUST_LOG is a filter");
-        let shown = log_targets::resolve(&shown);
         tracing_subscriber::registry().with(shown).with(tracing_subscriber::fmt::layer().without_time()).init();
     }
     let seed = asked.unwrap_or(1);

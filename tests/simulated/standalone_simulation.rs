@@ -3,7 +3,7 @@
 //! `RINGKEEPER_SEEDS` sets how many, `RINGKEEPER_FIRST` where they begin. `RINGKEEPER_SEED=n cargo test
 //! --test simulated standalone_simulation::replay -- --nocapture` repeats one simulation run.
 
-use ringkeeper::sim::{Sabotage, run_alone};
+use ringkeeper_sim::{Sabotage, run_alone};
 
 use crate::seeds;
 

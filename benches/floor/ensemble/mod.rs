@@ -20,7 +20,7 @@ use std::net::TcpListener;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use ringkeeper::bench::answers::Answers;
+use ringkeeper_bench::answers::Answers;
 use rustix::event::epoll::{self, EventData, EventFlags};
 
 use super::clients::{Client, Clients, Id};
@@ -82,7 +82,7 @@ impl Joined {
     /// Runs the event loop until an error occurs.
     pub fn serve(self, listener: TcpListener, disk: Disk, answers: &Answers, spin: Duration) -> io::Result<()> {
         // The real server's threads do the same. Otherwise it would beat the floor on a CPU with busy neighbours.
-        ringkeeper::runtime::ask_for_short_slices();
+        ringkeeper_server::ask_for_short_slices();
         let member = Member {
             clients: Clients::new(),
             dirty: Vec::new(),

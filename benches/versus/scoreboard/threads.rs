@@ -7,9 +7,9 @@
 use std::fs;
 use std::time::Duration;
 
-use ringkeeper::config::{Config, Nowhere};
 use ringkeeper_config::thread_plan::ThreadPlan;
 use ringkeeper_config::topology::Topology;
+use ringkeeper_config::{Config, Nowhere};
 
 use super::rounds::{self, Failures, Pace, RATE, ROOT, Series};
 use super::standalone::{CPU, ours};

@@ -242,7 +242,6 @@ fn is_in_word(c: char) -> bool {
 }
 
 /// The file that a value of `java.security.auth.login.config` means.
-#[doc(hidden)]
 pub fn path_of(value: &str) -> std::path::PathBuf {
     // A leading `=` makes Java ignore its other login files. Only one file is read here anyway.
     let named = value.strip_prefix('=').unwrap_or(value);

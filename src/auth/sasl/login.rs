@@ -38,13 +38,11 @@ impl Mechanism {
 }
 
 impl Module {
-    #[doc(hidden)]
     pub fn is_kerberos(&self) -> bool {
         self.class.ends_with(".Krb5LoginModule")
     }
 
     /// Applies the property `sun.security.krb5.principal`, which Java prefers to the option `principal`.
-    #[doc(hidden)]
     pub fn override_principal(&mut self, principal: Option<&str>) {
         if let Some(principal) = principal.filter(|_| self.is_kerberos()) {
             self.options.insert("principal".to_owned(), principal.to_owned());
@@ -74,7 +72,6 @@ impl Keytab {
     }
 
     /// The file that a keytab's name means. Java or the system's library accept each of these prefixes.
-    #[doc(hidden)]
     pub fn path_of(name: &str) -> PathBuf {
         let without = |prefix: &str| name.split_at_checked(prefix.len()).filter(|it| it.0.eq_ignore_ascii_case(prefix));
         ["FILE:", "ANY:FILE:", "SRVTAB:", "WRFILE:"].into_iter().find_map(without).map_or(name, |it| it.1).into()

@@ -32,7 +32,6 @@ impl GuardSettings {
 
     /// The Kerberos principal of the member at `host`. `caller` is this member's own account, which supplies the realm
     /// if `service` has none. For example, `zk/_HOST` becomes `zk/b@R` for the host `b` and the caller `zk/a@R`.
-    #[doc(hidden)]
     pub fn service_at(&self, host: &str, caller: &Keytab) -> String {
         let service = self.service.replace("/_HOST", &format!("/{}", host.to_lowercase()));
         match caller.principal.as_deref().and_then(|principal| principal.split_once('@')) {

@@ -31,17 +31,6 @@ impl Kind {
             _ => Err("write JKS, PKCS12 or PEM"),
         }
     }
-
-    /// The kind that a file's extension names (parity TL-23).
-    pub fn of_file(path: &Path) -> Result<Kind, &'static str> {
-        match path.extension().and_then(|end| end.to_str()) {
-            Some("jks") => Ok(Kind::Jks),
-            Some("p12") => Ok(Kind::Pkcs12),
-            Some("pem" | "crt") => Ok(Kind::Pem),
-            Some("bcfks") => Err(BCFKS),
-            _ => Err("its name does not end in .jks, .p12 or .pem, so its type must be set to JKS, PKCS12 or PEM"),
-        }
-    }
 }
 
 /// A key and its certificate chain, its own certificate first.
@@ -53,9 +42,7 @@ pub struct Identity {
 #[derive(Default)]
 pub struct Store {
     /// The first key, if there is any.
-    #[doc(hidden)]
     pub identity: Option<Identity>,
-    #[doc(hidden)]
     pub trusted: Vec<CertificateDer<'static>>,
 }
 

@@ -29,7 +29,6 @@ impl Manual {
     /// 1. A command or page with exactly this name. Nothing is added to it.
     /// 2. A page for the word in lowercase or as a keyword, and entries in the reference pages.
     /// 3. Without such a page: subcommands, longer names, and sections or table rows of other pages.
-    /// 4. If nothing was found: the headings of earlier releases.
     pub fn find(&self, topic: &str) -> Vec<String> {
         let exact = |topic: &str| {
             let heading = pages::MERGED_SECTIONS.iter().find(|(old, _)| *old == topic).map(|it| it.1);
@@ -67,10 +66,6 @@ impl Manual {
             // The word was found only as a heading or table row of an ordinary page, which may be a coincidence.
             // So show the results of a full-text search above those excerpts.
             found.splice(..0, self.closest_as_text(topic).map(|hits| format!("Best matches:\n{hits}")));
-        }
-        if found.is_empty() {
-            let page = pages::for_former_heading(topic).and_then(|name| self.page(name));
-            found.extend(page.map(|(name, page)| excerpt(name, page)));
         }
         found
     }
@@ -170,21 +165,5 @@ mod tests {
             let text = manual.find(topic).pop().unwrap();
             assert!(text.starts_with("From `ringkeeper help") && text.contains(heading), "{text}");
         }
-    }
-
-    #[test]
-    fn every_topic_of_a_release_leads_somewhere() {
-        let releases = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/guards/interface")).unwrap();
-        let lists = releases.filter_map(|it| std::fs::read_to_string(it.unwrap().path().join("topics.tsv")).ok());
-        let (topics, manual) = (String::from_iter(lists), Manual::load());
-        let mut lost = std::collections::BTreeSet::from_iter(topics.lines());
-        assert!(lost.contains("A lost quorum"));
-        // The first two conditions are only shortcuts, because `find` is slow.
-        lost.retain(|topic| {
-            manual.page(topic).is_none()
-                && manual.0.iter().all(|(_, page)| section(page, topic).is_none())
-                && manual.find(topic).is_empty()
-        });
-        assert!(lost.is_empty(), "name their pages in former_headings.tsv: {lost:?}");
     }
 }

@@ -63,12 +63,6 @@ pub fn for_keyword(word: &str) -> Option<&'static str> {
     KEYWORDS.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(name, _)| *name)
 }
 
-/// The page for a heading that an earlier release's `help` took as a topic.
-pub fn for_former_heading(topic: &str) -> Option<&'static str> {
-    let mut rows = include_str!("former_headings.tsv").lines().filter_map(|line| line.split_once('\t'));
-    rows.find(|(_, heading)| heading.eq_ignore_ascii_case(topic)).map(|(page, _)| page)
-}
-
 /// [`all`], and each merged page under its earlier name too, so that bookmarks and `man` still find it.
 pub fn with_merged() -> Vec<(&'static str, String)> {
     let mut pages = all();

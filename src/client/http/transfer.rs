@@ -44,7 +44,6 @@ impl Head {
     }
 
     /// The code of a refusal with this message.
-    #[doc(hidden)]
     pub fn code(&self, message: &str) -> Code {
         Code::of(self.header(codes::HEADER), message)
     }

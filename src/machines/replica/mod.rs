@@ -17,7 +17,6 @@ mod core;
 mod effects;
 mod end_session;
 mod ensemble_settings;
-mod former;
 mod guard;
 mod member;
 mod peer_io;
@@ -94,7 +93,6 @@ impl Replica {
     }
 
     /// Records when the replica's part of this turn begins, to time the stages of writes. Optional.
-    #[doc(hidden)]
     pub fn on_clock(&mut self, now: Instant) {
         self.core.telemetry.stages.on_clock(now);
     }
@@ -185,14 +183,12 @@ impl Replica {
 
     /// Whether free disk space is below the warning threshold. The driver should then verify snapshots at full speed,
     /// because old files can only be deleted after a newer snapshot is verified.
-    #[doc(hidden)]
     pub fn is_low_on_space(&self) -> bool {
         !self.core.storage.snapshots.space.is_ample()
     }
 
     /// Whether disk space is low, and the server is verifying a snapshot or deleting files. The journal may run out of
     /// space if that takes long, so indexing stops and listings of the history are slowed meanwhile.
-    #[doc(hidden)]
     pub fn is_purge_urgent(&self) -> bool {
         self.is_low_on_space() && self.core.storage.snapshots.is_freeing_space()
     }

@@ -117,13 +117,11 @@ impl Access {
 
 impl Shard {
     /// As [`Shard::set_access_files`], without a candidate.
-    #[doc(hidden)]
     pub fn set_access(&mut self, rules: Option<Arc<AccessRules>>, mode: AccessMode, now: Instant) {
         self.set_access_files([rules, None], mode, now);
     }
 
     /// Applies the present and the candidate rules to all later requests and events, also on open connections.
-    #[doc(hidden)]
     pub fn set_access_files(&mut self, rules: [Option<Arc<AccessRules>>; 2], mode: AccessMode, now: Instant) {
         let (access, Settings { auth, enforced_schemes, .. }) = (&mut self.clients.access, &self.settings);
         access.log_refusals(&mut self.counters.metrics, now);
@@ -132,14 +130,12 @@ impl Shard {
             Enforcer::new(rules, mode, access.enforcer.as_deref(), auth, enforced_schemes, &exists).map(Arc::new);
     }
 
-    #[doc(hidden)]
     pub fn enforcer(&self) -> Option<Arc<Enforcer>> {
         self.clients.access.enforcer.clone()
     }
 
     /// The refused writes that are not yet in the audit log. The first call turns their collection on. The driver must
     /// then drain the list in each turn.
-    #[doc(hidden)]
     pub fn refused_writes(&mut self) -> &mut Vec<Audited> {
         self.clients.access.audit.get_or_insert_default()
     }

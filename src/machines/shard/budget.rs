@@ -170,14 +170,12 @@ impl Shard {
 
     /// The first step of [`Shard::on_turn_end`]. A driver calls it before it sends what it queued in an earlier turn.
     /// If this thread was paused, it holds back the output of clients whose sessions may have expired meanwhile.
-    #[doc(hidden)]
     #[inline]
     pub fn withhold_after_pause(&mut self, now: Now) {
         self.liveness.withhold_after_pause(&mut self.clients, now.mono);
     }
 
     /// The last step of [`Shard::on_turn_end`], for a driver that charges its own work between the steps.
-    #[doc(hidden)]
     #[inline]
     pub fn begin_turn(&mut self) {
         self.clients.budget.begin_turn();
@@ -186,19 +184,16 @@ impl Shard {
     }
 
     /// As [`TurnBudget::background_budget`].
-    #[doc(hidden)]
     #[inline]
     pub fn slice_nanos(&self) -> Cost {
         self.clients.budget.background_budget()
     }
 
     /// As [`TurnBudget::new_events_cost`].
-    #[doc(hidden)]
     pub fn new_event_nanos(&self) -> Cost {
         self.clients.budget.new_events_cost()
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn charge(&mut self, cost: Cost) {
         self.clients.budget.charge(cost);
@@ -206,7 +201,6 @@ impl Shard {
 
     /// The second step of [`Shard::on_turn_end`]: does one slice of each kind of deferred work. Deferred requests are
     /// served only if `takes_requests` is set. Returns whether watch events are still waiting.
-    #[doc(hidden)]
     #[inline]
     pub fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut Effects) -> bool {
         (self.has_deferred_work() || self.reads().exceeds_memory_limit())

@@ -65,7 +65,6 @@ fn is_forbidden(enforcer: &Enforcer, who: &Requester<'_>, op: OpCode, record: Re
 
 impl Shard {
     /// Lets a resumed session's digest login count for the requests before it, while there are access rules.
-    #[doc(hidden)]
     pub fn accept_late_logins(&mut self) {
         self.clients.access.accepts_late_logins = true;
     }

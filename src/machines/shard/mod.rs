@@ -105,7 +105,6 @@ use handshake::HandshakeGate;
 pub use lists::{ListCursor, ListSlice, Lists};
 use liveness::Liveness;
 use oversized::OversizedLog;
-#[doc(hidden)]
 pub use oversized::OversizedRequest;
 pub use pool::Pool;
 use queue::Pending;
@@ -324,7 +323,6 @@ impl Shard {
     }
 
     /// Whether this shard has any watches. If so, a write through another shard can produce output here.
-    #[doc(hidden)]
     pub fn has_watches(&self) -> bool {
         !self.clients.watches.is_empty()
     }

@@ -36,7 +36,6 @@ const NAMING_WAIT_MS: u64 = 250;
 const RECENT_COUNT_MAX: usize = 4;
 
 /// A request that was refused for its length, for `ringkeeper status`.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct OversizedRequest {
     pub at: Instant,
@@ -202,7 +201,6 @@ impl Shard {
     }
 
     /// The last few oversized requests of the past `ms` milliseconds, newest first.
-    #[doc(hidden)]
     pub fn oversized_within(&self, ms: u64, now: Now) -> Vec<OversizedRequest> {
         self.oversized.recent.iter().filter(|it| now.mono.millis_since(it.at) <= ms).cloned().collect()
     }

@@ -17,25 +17,6 @@ impl Shard {
     }
 
     /// Collects the numbers for a survey of this kind. The reset kinds clear their counters first.
-    pub fn report(&mut self, kind: SurveyKind) -> ShardReport {
-        let mut report = self.survey_part(kind);
-        if matches!(kind, SurveyKind::Watches | SurveyKind::WatchSummary) {
-            // Only callers of this library method get this extra list. The server calls `survey_part` directly.
-            report.watched_paths = self.clients.watches.data_paths().map(Box::from).collect();
-            report.watched_paths.sort_unstable();
-        }
-        report
-    }
-
-    /// As [`Shard::report`], but lists no watches.
-    pub fn report_without_watches(&mut self, kind: SurveyKind) -> ShardReport {
-        match kind {
-            SurveyKind::Watches | SurveyKind::WatchSummary => self.report_without_lists(kind),
-            _ => self.survey_part(kind),
-        }
-    }
-
-    /// The shard's part of a survey, in one piece.
     pub(super) fn survey_part(&mut self, kind: SurveyKind) -> ShardReport {
         let mut lists = Lists::begin(self, kind);
         while let Some(cursor) = lists.cursor() {

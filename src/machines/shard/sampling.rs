@@ -125,7 +125,6 @@ impl Sampler {
 
 impl Shard {
     /// Begins to sample requests. The driver must then call [`Shard::time_samples`].
-    #[doc(hidden)]
     pub fn sample_requests(&mut self) {
         let sampler = &mut self.counters.sampler;
         sampler.strides = [Stride { since_sample: 0, length: 1, recent: 0 }; _];
@@ -135,7 +134,6 @@ impl Shard {
 
     /// Called at the end of each turn. The driver began to send the turn's replies at `answered`, and had finished at
     /// `sent`.
-    #[doc(hidden)]
     #[inline]
     pub fn time_samples(&mut self, answered: Instant, sent: Instant) {
         let Sampler { needs_times, unsent, timed, .. } = &mut self.counters.sampler;

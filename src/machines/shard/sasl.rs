@@ -132,12 +132,10 @@ impl LoginHandler<'_> {
 }
 
 impl Shard {
-    #[doc(hidden)]
     pub fn name_principals_by(&mut self, rules: NameRules) {
         self.name_rules = rules;
     }
 
-    #[doc(hidden)]
     pub fn record_failed_logins(&mut self, shared: FailedLogins) {
         self.counters.failed_logins = shared;
     }

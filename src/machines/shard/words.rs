@@ -216,12 +216,10 @@ impl Shard {
     }
 
     /// From now on the driver calls [`Shard::take_list_order`] after each turn.
-    #[doc(hidden)]
     pub fn delegate_lists(&mut self) {
         self.clients.word_requests.delegates_lists = true;
     }
 
-    #[doc(hidden)]
     #[inline]
     pub fn take_list_order(&mut self) -> Option<ListOrder> {
         self.clients.word_requests.orders.pop()

@@ -39,9 +39,6 @@ use super::journal_file::JournalFile;
 use crate::executor::helper::News;
 use crate::executor::wake::Wake;
 
-/// The target that earlier releases gave this module's log lines. Users' filters depend on it.
-const LOG_TARGET: &str = "ringkeeper_server::disk::notes";
-
 impl DataDirs {
     /// The snapshot directory, and the journal directory if it is different.
     pub(crate) fn folders(&self) -> impl Iterator<Item = &Path> {
@@ -62,7 +59,6 @@ impl DataDirs {
                 Ok(Some(value)) => found.push(value),
                 Ok(None) => {
                     tracing::warn!(
-                        target: LOG_TARGET,
                         code = "RK2109",
                         file = %path.display(),
                         "a progress file or identity file is damaged, and is ignored"
@@ -322,7 +318,6 @@ impl ProgressThread {
         if let (Err(error), false) = (result, has_warned) {
             let error = error_with_advice(self.settings.dirs.journal_folder(), &error);
             tracing::warn!(
-                target: LOG_TARGET,
                 code = "RK2106",
                 error,
                 "cannot write the file has-journal or identity: disk damage may go undetected"

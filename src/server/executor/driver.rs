@@ -44,7 +44,6 @@ use crate::clients::accept::{Acceptor, Arrival};
 use crate::clients::sockets::ClientSockets;
 use crate::disk::audit_log::AuditLog;
 use crate::disk::effects::DiskPort;
-use crate::disk::files::DataDirs;
 use crate::disk::stretches::JournalReader;
 use crate::disk::writer_log::WriterLog;
 use crate::peers::{self, Peers};
@@ -93,8 +92,6 @@ pub struct ReplicaSide<R> {
     pub from_shards: Vec<Inbox<ToReplica>>,
     pub to_shards: ShardMail,
     pub disk: DiskPort,
-    /// The data directories, for a machine that has no [`ReplicaMachine::reload_order`].
-    pub dirs: DataDirs,
     /// Exchanges data with background threads: facts about the host come in, and the journal's progress goes out.
     pub host: Arc<Board>,
     /// Connections to the other members; `None` on a standalone server.
@@ -574,13 +571,8 @@ impl<S: ShardMachine, R: ReplicaMachine> Driver<S, R> {
         if let Some(halt) = self.replica_out.halt.take() {
             self.stop.halt(halt.0);
         }
-        // The replica wants its state read from disk again: on a helper thread if it supports that, otherwise here.
         if let Some(what) = self.replica_out.reload.take() {
-            if let Some(order) = replica.machine.reload_order(what) {
-                return replica.disk.reloads.submit(order);
-            }
-            replica.machine.on_reload(what, &replica.dirs, now, &mut self.replica_out);
-            self.carry_out_replica(now);
+            replica.disk.reloads.submit(replica.machine.reload_order(what));
         }
     }
 

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use ringkeeper_auth::sasl::TicketNews;
 use ringkeeper_console::control::{CallSender, MachineCall};
 use ringkeeper_machines::replica::room::RoomNews;
-use ringkeeper_machines::replica::{BootMedia, PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
+use ringkeeper_machines::replica::{PeerNews, Reload, ReloadOrder, ReloadResult, StretchNews};
 use ringkeeper_machines::shard::SecureNews;
 use ringkeeper_machines::{replica, shard};
-use ringkeeper_state::journal::{BatchId, DiskNews, SegmentId};
+use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{HostFacts, ToReplica, ToShard};
 use ringkeeper_state::writers::Unsaved;
@@ -56,26 +56,20 @@ pub trait ShardMachine: Send + 'static {
     fn has_watches(&self) -> bool {
         true
     }
-    #[doc(hidden)]
     fn begin_turn(&mut self) {}
     /// The time that one kind of deferred work may take in this turn.
-    #[doc(hidden)]
     fn slice_nanos(&self) -> u64 {
         limits::TURN_NANOS
     }
     /// The cost of this turn's new watch events.
-    #[doc(hidden)]
     fn new_event_nanos(&self) -> u64 {
         0
     }
     /// Deducts time from the turn's budget.
-    #[doc(hidden)]
     fn charge(&mut self, _nanos: u64) {}
     /// Holds back output that may have become stale while the thread was paused.
-    #[doc(hidden)]
     fn withhold_after_pause(&mut self, _now: Now) {}
     /// Does some deferred work. Returns whether watch events are left.
-    #[doc(hidden)]
     fn continue_work(&mut self, takes_requests: bool, now: Now, out: &mut shard::Effects) -> bool {
         if takes_requests {
             self.on_turn_end(now, out);
@@ -83,13 +77,10 @@ pub trait ShardMachine: Send + 'static {
         false
     }
     /// Begins to sample requests for the histograms of latencies.
-    #[doc(hidden)]
     fn sample_requests(&mut self) {}
     /// Tells when this turn began to send its replies, and when it had finished.
-    #[doc(hidden)]
     fn time_samples(&mut self, _answered: Instant, _sent: Instant) {}
     /// Takes a four-letter word with a long listing, for the control thread.
-    #[doc(hidden)]
     fn take_list_order(&mut self) -> Option<shard::ListOrder> {
         None
     }
@@ -130,7 +121,6 @@ pub trait ShardMachine: Send + 'static {
     /// Makes the shard refuse all writes, while the audit log cannot record them.
     fn refuse_writes(&mut self, refuses: bool);
     /// The writes that the access rules have refused, for the audit log.
-    #[doc(hidden)]
     fn refused_writes(&mut self) -> Option<&mut Vec<ringkeeper_state::mail::Audited>> {
         None
     }
@@ -142,7 +132,6 @@ pub trait ShardMachine: Send + 'static {
 pub trait ReplicaMachine: Send + 'static {
     fn prefetch(&self, _mail: &[ToReplica]) {}
     /// Records when the replica's part of this turn begins, to time the stages of writes.
-    #[doc(hidden)]
     fn on_clock(&mut self, _now: Instant) {}
     /// Records when this turn's requests were ordered, to time the stages of writes.
     fn on_ordered(&mut self, _now: Instant) {}
@@ -150,13 +139,8 @@ pub trait ReplicaMachine: Send + 'static {
     fn on_turn_end(&mut self, now: Now, out: &mut replica::Effects);
     fn on_disk(&mut self, news: DiskNews, now: Now, out: &mut replica::Effects);
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut replica::Effects);
-    /// Reads the state from disk again, to replace the state in memory. Blocks.
-    fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects);
-    /// The non-blocking form of `on_reload`. Returns a job for another thread, whose result goes to `on_reloaded`. If
-    /// it returns `None`, the driver calls `on_reload` instead.
-    fn reload_order(&self, _what: Reload) -> Option<ReloadOrder> {
-        None
-    }
+    /// A job for another thread, which reads the state from disk again. Its result goes to `on_reloaded`.
+    fn reload_order(&self, what: Reload) -> ReloadOrder;
     fn on_reloaded(&mut self, _reread: ReloadResult, _now: Now, _out: &mut replica::Effects) {}
     /// Delivers a part of the journal that was read for a learner.
     fn on_stretch(&mut self, news: StretchNews, now: Now, out: &mut replica::Effects);
@@ -207,17 +191,8 @@ pub trait ReplicaMachine: Send + 'static {
         false
     }
     /// Whether free disk space is below the warning threshold.
-    #[doc(hidden)]
     fn is_low_on_space(&self) -> bool {
         false
-    }
-
-    // Names of 0.1.0, for its callers.
-    fn on_batch_landed(&mut self, batch: BatchId, now: Now, out: &mut replica::Effects) {
-        self.on_disk(DiskNews::Landed(batch), now, out);
-    }
-    fn on_segment_ready(&mut self, segment: SegmentId, now: Now, out: &mut replica::Effects) {
-        self.on_disk(DiskNews::SegmentReady(segment), now, out);
     }
 }
 
@@ -403,11 +378,8 @@ impl ReplicaMachine for replica::Replica {
     fn on_peer(&mut self, news: PeerNews<'_>, now: Now, out: &mut replica::Effects) {
         self.on_peer(news, now, out);
     }
-    fn on_reload(&mut self, what: Reload, media: &dyn BootMedia, now: Now, out: &mut replica::Effects) {
-        self.on_reload(what, media, now, out);
-    }
-    fn reload_order(&self, what: Reload) -> Option<ReloadOrder> {
-        Some(self.reload_order(what))
+    fn reload_order(&self, what: Reload) -> ReloadOrder {
+        self.reload_order(what)
     }
     fn on_reloaded(&mut self, reloaded: ReloadResult, now: Now, out: &mut replica::Effects) {
         self.on_reloaded(reloaded, now, out);

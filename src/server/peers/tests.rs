@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant as Clock};
 
 use bytes::Bytes;
-use ringkeeper_machines::replica::{BootMedia, EpochFile, Reload, StretchNews};
+use ringkeeper_machines::replica::{EpochFile, Reload, ReloadOrder, StretchNews};
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::{HostFacts, ToReplica};
 use ringkeeper_sys::clock;
@@ -60,7 +60,9 @@ impl ReplicaMachine for Machine {
     }
     fn on_tick(&mut self, _: Now, _: &mut Effects) {}
     fn on_host(&mut self, _: HostFacts) {}
-    fn on_reload(&mut self, _: Reload, _: &dyn BootMedia, _: Now, _: &mut Effects) {}
+    fn reload_order(&self, _: Reload) -> ReloadOrder {
+        unreachable!("it asks for no reload")
+    }
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
     fn last_logged(&self) -> Zxid {
         Zxid::ZERO

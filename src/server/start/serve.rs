@@ -626,7 +626,6 @@ impl<S: ShardMachine, R: ReplicaMachine> Plan<S, R> {
             from_shards,
             to_shards: ShardMail::new(to_shards),
             disk: DiskPort::start(disk, &mut bulk, wake)?,
-            dirs,
             host: setup.host.clone(),
             peers,
             journal_reader,

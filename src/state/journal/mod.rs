@@ -12,7 +12,6 @@
 //! This module does not interpret transactions and does no I/O. Its caller carries out the [`DiskEffect`]s.
 
 mod batch;
-mod former;
 pub mod packed;
 #[cfg(test)]
 mod packed_tests;

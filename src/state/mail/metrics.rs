@@ -534,7 +534,6 @@ pub struct Metrics {
     /// quota_exceeded_error_per_namespace.
     pub quota_exceeded: BTreeMap<Box<str>, u64>,
     /// Only the replica fills these.
-    #[doc(hidden)]
     pub latencies: Box<Latencies>,
 }
 
@@ -587,7 +586,6 @@ impl Metrics {
         self.limits[limit as usize] += 1;
     }
 
-    #[doc(hidden)]
     pub fn count_extra_by(&mut self, extra: Extra, count: u64) {
         self.extras[extra as usize] += count;
     }

@@ -71,7 +71,6 @@ pub enum ToReplica {
         report: Box<ShardReport>,
     },
     /// The requests that this shard has sampled and timed since its last tick.
-    #[doc(hidden)]
     Timed(Vec<TimedRequest>),
 }
 

@@ -5,7 +5,6 @@
 
 mod create;
 mod extension;
-mod former;
 
 pub(crate) use create::is_sequential;
 

@@ -5,15 +5,12 @@
 //! This module only reports which sessions have expired. The replica commits their closeSession transactions.
 
 mod clock;
-mod former;
 mod ids;
 mod local;
 mod password;
 mod table;
 
 pub use clock::AwakeClock;
-pub use former::password;
-pub use former::password_is;
 pub use ids::{HighestIds, SessionIds};
 pub use local::{Ended, LocalSessions, Upgrading};
 pub use password::Passwords;

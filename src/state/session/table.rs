@@ -310,25 +310,13 @@ impl SessionTable {
         self.buckets.clear();
     }
 
-    /// Postpones the expiry of each session that is due by `read_through` and for which `should_postpone` returns true.
-    /// The session moves to the bucket of `now`. `should_postpone` gets the owner and the timeout in milliseconds.
-    pub fn postpone_expiry(
-        &mut self,
-        read_through: Instant,
-        now: Instant,
-        should_postpone: impl Fn(Option<Owner>, u64) -> bool,
-    ) {
-        self.postpone_each(read_through, now, |table, id| {
-            should_postpone(table.owner(id), table.longest_timeout_ms(id).unwrap_or(0).max(0) as u64)
-        });
-    }
-
     /// The session's last touch, here or at another member (awake time).
     pub fn last_touch(&self, id: SessionId) -> Option<Instant> {
         self.sessions.get(&id).map(|session| session.last_seen.max(session.reported_at))
     }
 
-    /// As [`SessionTable::postpone_expiry`], but `should_postpone` gets the table and the session id.
+    /// Postpones the expiry of each session that is due by `read_through` and for which `should_postpone` returns true.
+    /// The session moves to the bucket of `now`.
     pub fn postpone_each(
         &mut self,
         read_through: Instant,

@@ -146,7 +146,6 @@ impl StreamChunks {
     /// Recomputes the digest from the znodes as they are encoded. The tree computed `digest` when each znode was
     /// written, so a difference means that a znode has changed in memory since. The stream then ends with
     /// `DAMAGE_SIGNATURE`, and `is_damaged` is set.
-    #[doc(hidden)]
     #[must_use]
     pub fn checked_against(self, digest: i64, is_damaged: Arc<AtomicBool>) -> StreamChunks {
         StreamChunks { check: Some(DigestCheck { rest: digest, is_damaged }), ..self }

@@ -46,7 +46,6 @@ impl Tree {
     }
 
     /// The sessions that own ephemerals, each with its count, and all paths grouped by session in the same order.
-    #[doc(hidden)]
     pub fn list_all_ephemerals(&self) -> (Vec<(SessionId, usize)>, Listing) {
         let owners = self.ephemerals.iter().map(|(session, slots)| (*session, slots.len())).collect();
         (owners, self.list_paths(self.ephemerals.values().flatten().copied().collect()))

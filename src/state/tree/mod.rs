@@ -34,7 +34,6 @@ mod digest;
 mod edit;
 mod ephemerals;
 mod extremes;
-mod former;
 mod info;
 pub(crate) mod ip;
 mod listing;

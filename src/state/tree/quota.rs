@@ -169,7 +169,6 @@ impl Tree {
     }
 
     /// As [`Tree::quotas`], but looks at no more than `count_max` quotas, readable or not.
-    #[doc(hidden)]
     pub fn first_quotas(&self, count_max: usize) -> impl Iterator<Item = QuotaView<'_>> {
         self.quotas.iter().take(count_max).filter_map(|path| self.quota_at(path))
     }

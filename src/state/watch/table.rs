@@ -338,16 +338,6 @@ impl WatchTable {
             .map(|entry| &*entry.path)
     }
 
-    /// The paths that `watcher` watches in the data table.
-    pub fn data_paths_of(&self, watcher: Watcher) -> impl Iterator<Item = &str> {
-        let edges = self.watchers.get(watcher as usize).map_or(&[][..], |entry| &entry.edges);
-        edges
-            .iter()
-            .map(|edge| &self.edges[*edge as usize])
-            .filter(|edge| edge.modes & DATA_TABLE != 0)
-            .map(|edge| &*self.paths[edge.path as usize].path)
-    }
-
     /// Passes the watches of up to `max` edges to `sink`, starting at edge `from`. Returns the next `from`, if any.
     pub fn scan(&self, from: u32, max: u32, mut sink: impl FnMut(Watcher, &str, Mode)) -> Option<u32> {
         const MODES: [(u8, Mode); 4] = [

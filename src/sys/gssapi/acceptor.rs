@@ -34,7 +34,6 @@ impl Acceptor {
     }
 
     /// As [`Acceptor::open`], for the tokens of HTTP Negotiate.
-    #[doc(hidden)]
     pub fn open_for_http(keytab: &Keytab) -> Result<Acceptor, String> {
         Acceptor::open_for(keytab, Usage::AcceptHttp)
     }

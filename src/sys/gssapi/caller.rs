@@ -100,7 +100,6 @@ impl KerberosCall {
     }
 
     /// As [`KerberosCall::begin`]. If there is no ticket for `service`, it tries the `other` name of that service.
-    #[doc(hidden)]
     pub fn begin_or(
         keytab: Option<&Keytab>,
         service: &str,

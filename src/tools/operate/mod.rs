@@ -14,7 +14,6 @@
 //!   slow.rs      `ringkeeper slow`
 //!   handover.rs  `ringkeeper handover`
 //!   admin_port.rs  the `--admin` option, and requests to admin ports
-//!   released.rs  the commands with the signatures that the library has released
 //! ```
 //!
 //! The choice of the best surviving member for `recover` is in `ringkeeper_machines::replica`, so that the simulator
@@ -31,7 +30,6 @@ mod purge;
 pub(crate) mod records;
 mod recover;
 pub(crate) mod refound;
-pub mod released;
 pub(crate) mod roll;
 mod slow;
 mod steps;

@@ -78,11 +78,7 @@ pub fn run(args: ShellArgs) -> ExitCode {
 }
 
 /// Does the work of Apache's script, if the binary was called by the name of one.
-pub fn run_as_script() -> Option<ExitCode> {
-    run_as_script_in(|| None)
-}
-
-/// Like [`run_as_script`]. `config_dir` supplies the configuration directory if no flag or variable names it.
+/// `config_dir` supplies the configuration directory if no flag or variable names it.
 pub fn run_as_script_in(config_dir: impl FnOnce() -> Option<PathBuf>) -> Option<ExitCode> {
     let mut arguments = std::env::args_os();
     let called_as = PathBuf::from(arguments.next()?);

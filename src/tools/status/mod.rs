@@ -12,7 +12,6 @@ pub(crate) mod ask;
 mod backups;
 mod bundle;
 mod observe;
-#[doc(hidden)]
 pub mod sample;
 mod screen;
 mod verdict;

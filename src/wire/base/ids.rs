@@ -187,7 +187,6 @@ pub struct Origin {
 
 impl Origin {
     /// The origin of a `sync` that a shard sends itself, for all its connections that wait to do a linearizable read.
-    #[doc(hidden)]
     pub fn barrier(shard: ShardId) -> Origin {
         Origin { shard, ..Origin::ELSEWHERE }
     }

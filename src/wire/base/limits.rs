@@ -34,9 +34,7 @@ pub const CONN_OUTPUT_PAUSE_BYTES: usize = 1 << 20;
 
 /// While a connection's requests are not being served, its input is still read into a buffer. The buffer may always
 /// hold `READ_AHEAD_BYTES_MIN`. While client memory is available, it may grow to `READ_AHEAD_BYTES_MAX`.
-#[doc(hidden)]
 pub const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
-#[doc(hidden)]
 pub const READ_AHEAD_BYTES_MAX: usize = 1 << 30;
 
 /// Reply bytes (watch events included) after which a client that never reads is disconnected.
@@ -46,7 +44,6 @@ pub const CONN_OUTPUT_MAX_BYTES: usize = 64 << 20;
 pub const DESCRIPTORS_KEPT: u64 = 64;
 
 /// Additional descriptors reserved for each executor: its rings, poller, timers and wake-up descriptor.
-#[doc(hidden)]
 pub const EXECUTOR_DESCRIPTORS: usize = 10;
 
 /// Reply bytes that are still sent when the server closes a connection. A connection with more unsent bytes is reset.
@@ -78,9 +75,6 @@ pub const TLS_SESSION_BYTES: usize = 12 * 1024;
 /// Bytes of a client's TLS handshake that may wait to be processed. Most of them are certificates.
 pub const TLS_HANDSHAKE_BYTES_MAX: usize = 64 * 1024;
 
-/// Unused, and kept for compatibility. Handshakes count towards [`TURN_NANOS`].
-pub const TURN_HANDSHAKE_MICROS: u64 = 500;
-
 /// The memory for all clients' buffers, waiting requests, watches and identities, if neither the machine's memory nor
 /// `ringkeeper.clientMemoryMb` is known. Beyond it the connection that takes most is closed.
 pub const CLIENT_MEMORY_BYTES: usize = 512 << 20;
@@ -101,7 +95,6 @@ pub const LOG_LINES_PER_SECOND: u32 = 10;
 pub const SURVEYS_PER_SECOND: u32 = 10;
 
 /// The answer to a four-letter word is sent in pieces of this size.
-#[doc(hidden)]
 pub const ANSWER_PIECE_BYTES: usize = 64 << 10;
 
 /// Connections to one HTTP port. At the limit, the address with the most connections loses its oldest.
@@ -146,30 +139,19 @@ pub const TURN_NANOS: u64 = 1_000_000;
 pub const ENTRIES_AT_ONCE: usize = 4096;
 
 /// The most children in one page. A page also ends before its reply would exceed `jute.maxbuffer`.
-#[doc(hidden)]
 pub const PAGE_ENTRIES_MAX: usize = 10_000;
 
 /// The default of `ringkeeper.electionHoldMs`: how long clients stay connected during an election. It equals the lease
 /// of a session with a timeout of 30 s.
-#[doc(hidden)]
 pub const ELECTION_HOLD_MS: u64 = 10_000;
 
 /// The default of `ringkeeper.leaderTimeoutMs`: how long the leader may be silent before a member asks for an election.
 /// It is generous for a lightly loaded machine.
-#[doc(hidden)]
 pub const LEADER_TIMEOUT_MS: u64 = 350;
 
 /// The most memory for a multiRead or a ClickHouse Keeper list, including its reply, regardless of the client memory
 /// limit. A larger request fails. A frame's length field cannot express much more.
-#[doc(hidden)]
 pub const READ_BYTES_MAX: usize = 1 << 30;
-
-/// Unused, and kept for compatibility. The client memory limit bounds a multiRead.
-#[doc(hidden)]
-pub const MULTI_READ_FRAMES: usize = 16;
-
-/// Unused, and kept for compatibility. Sends count towards [`TURN_NANOS`].
-pub const TURN_SENT_BYTES: usize = 4 << 20;
 
 /// If a client sends reads followed by a write, the replies take two sends: one at once, and one after the commit.
 /// Sends are expensive. So in a turn with at least this many such clients, the first replies wait for the commit too,
@@ -184,17 +166,12 @@ pub const SEND_CHUNK_BYTES: usize = 1 << 20;
 /// read.
 pub const OUTSTANDING_BYTES_MAX: usize = 16 << 20;
 
-/// Unused, and kept for compatibility. A multiRead is served in slices.
-#[doc(hidden)]
-pub const MULTI_READ_NANOS: u64 = 20_000_000;
-
 /// Messages one shard may have under way to the replica; beyond it the shard stops reading from clients.
 pub const MAILBOX_MESSAGES: usize = 16 * 1024;
 
 /// Messages that may wait for space in one shard's mailbox. No client is answered meanwhile. If the limit is exceeded
 /// for [`SHARD_BACKLOG_MS`], the shard is considered hung, and the server stops with an error.
 pub const SHARD_BACKLOG_MAX: usize = 4 * MAILBOX_MESSAGES;
-#[doc(hidden)]
 pub const SHARD_BACKLOG_MS: u64 = 30_000;
 
 /// Bytes that may wait to be sent to another member; beyond it the link is closed, and the learner synchronizes again.
@@ -245,7 +222,6 @@ pub const UNLISTED_LEARNERS_MAX: usize = 128;
 /// The shortest lease. A lease normally lasts for a third of the session timeout. If that is less than this value, the
 /// lease is extended to this value, but never beyond the timeout. A ringkeeper leader allows for the extension before
 /// it expires a session.
-#[doc(hidden)]
 pub const LEASE_FLOOR_MS: u64 = 1_000;
 
 /// The longest list of servers that a `reconfig` may produce, in bytes. Enough for over a hundred members with long

@@ -7,7 +7,6 @@ pub mod acl_names;
 mod allowance;
 pub mod duration;
 mod error;
-mod former;
 #[cfg(any(test, feature = "testing"))]
 mod grid;
 mod hash;
@@ -16,7 +15,6 @@ pub mod limits;
 pub mod path;
 mod rng;
 // Public only for the binary.
-#[doc(hidden)]
 pub mod saved;
 mod stat;
 mod throttle;

@@ -17,7 +17,6 @@ impl Instant {
         Instant(self.0.saturating_add(ms.saturating_mul(1000)))
     }
 
-    #[doc(hidden)]
     pub fn minus_ms(self, ms: u64) -> Instant {
         Instant(self.0.saturating_sub(ms.saturating_mul(1000)))
     }

@@ -42,7 +42,6 @@ pub fn reply(out: &mut Vec<u8>, xid: Xid, zxid: Zxid, error: Option<ErrorCode>, 
 }
 
 /// As [`reply`], but keeps `body` after an error too. Only a refused multi has both.
-#[doc(hidden)]
 #[cold]
 pub fn reply_with_body(
     out: &mut Vec<u8>,

@@ -81,7 +81,6 @@ impl Prepared {
 
 impl Election {
     /// As [`Election::look`], for a server whose data is prepared, and has been in no epoch since.
-    #[doc(hidden)]
     pub fn look_as_prepared(&mut self, last: &Durable, now: Instant, out: &mut Vec<ElectionEffect>) {
         let zxid = last.through();
         if self.prepared.as_ref().is_some_and(|it| it.has_vote) {

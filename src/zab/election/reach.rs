@@ -84,7 +84,6 @@ impl Election {
 
     /// Withdraws this server until one election has lasted for `ms` (rule P4). Call this if it was elected but no
     /// quorum connected to it: the voters may be unable to reach its quorum port.
-    #[doc(hidden)]
     pub fn step_back(&mut self, ms: u64) {
         self.candidacy.has_withdrawn = self.view.is_voter(self.me);
         self.candidacy.withdrawal_ms = ms;
@@ -93,7 +92,6 @@ impl Election {
 
     /// Call when this server accepts the epoch of the elected leader. A leader with a shorter log fails if it needs this
     /// server. The others then elect it again so quickly that the step back would never run out.
-    #[doc(hidden)]
     pub fn on_epoch_accepted(&mut self) {
         let is_ahead = log_position(&self.initial_vote) > log_position(&self.elected);
         if self.candidacy.withdrawal_ms == 0 || !is_ahead {

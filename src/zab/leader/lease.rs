@@ -65,13 +65,7 @@ impl Leader {
         self.lease.quorum_confirmed_at
     }
 
-    /// Records that the proposal `zxid` ends a session.
-    pub fn note_expiry(&mut self, zxid: Zxid) {
-        (self.lease.last_expiry, self.lease.last_unlisted_expiry) = (zxid, zxid);
-    }
-
-    /// As [`Leader::note_expiry`], but records which session ends. Leases of other sessions can then be renewed before
-    /// the expiry commits.
+    /// Records that the proposal `zxid` ends `session`. Leases of other sessions can be renewed before the expiry commits.
     pub fn note_expiry_of(&mut self, session: SessionId, zxid: Zxid) {
         let lease = &mut self.lease;
         lease.last_expiry = zxid;

@@ -307,7 +307,6 @@ impl Leader {
     }
 
     /// After [`LeaderEffect::Abdicate`]: whether the term has ended because no quorum has connected.
-    #[doc(hidden)]
     pub fn was_unattended(&self) -> bool {
         self.no_quorum_connected
     }

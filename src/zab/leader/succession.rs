@@ -16,14 +16,12 @@ const NEAR_MARGIN_US: u64 = 10_000;
 impl Leader {
     /// The synchronized voters that run ringkeeper, with their links. The leader can test their quorum ports, because
     /// ringkeeper listens there even as a follower. Apache does not.
-    #[doc(hidden)]
     pub fn ringkeeper_voters(&self) -> impl Iterator<Item = (LinkId, ServerId)> {
         let follows = |link: &LearnerLink| link.stage == LinkStage::Live && link.is_ringkeeper && link.votes;
         self.learners.iter().filter(move |(_, link)| follows(link)).map(|(id, link)| (id, link.server))
     }
 
     /// Sets the voters to whose ports this leader cannot connect.
-    #[doc(hidden)]
     pub fn set_undialable(&mut self, voters: BTreeSet<ServerId>) {
         self.undialable = voters;
     }

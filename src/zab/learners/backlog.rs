@@ -125,7 +125,6 @@ impl Learners {
 
     /// Queues committed transactions, behind the stretch if there is one. Each of the `chunks` has whole packets, and is
     /// encoded when the learner has taken the one before. Later packets wait behind them.
-    #[doc(hidden)]
     pub fn feed_diff<E: From<MasterEffect>>(
         &mut self,
         link: LinkId,
@@ -166,7 +165,6 @@ impl Learners {
     /// - Those beyond the first `old_trees_max` whose snapshot transfer was shortened. Such a transfer has seen many
     ///   writes, so its copy-on-write snapshot may by now be a whole second tree. Voters are kept first, then the
     ///   oldest links.
-    #[doc(hidden)]
     pub fn drop_costly(&mut self, queue_bytes_max: usize, old_trees_max: usize, out: &mut Vec<MasterEffect>) {
         let queued_bytes = |learner: &LearnerLink| learner.send_queue.as_ref().map_or(0, |queue| queue.cost());
         // All followers' queues share the same PROPOSAL buffers, and all observers' queues the same INFORM buffers. So

@@ -154,7 +154,6 @@ impl Learners {
 
     /// Sends the relays that are due, and returns whether there were any. If relays are delaying a voter's pings, that
     /// voter instead gets a notice that its relays are paused.
-    #[doc(hidden)]
     pub fn relay_touches(&mut self, record: &mut TouchRecord, now: Instant, out: &mut Vec<MasterEffect>) -> bool {
         let relays = record.take_relays(|link| self.has(link), now);
         for (link, relay) in &relays {

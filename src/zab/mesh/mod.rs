@@ -283,7 +283,6 @@ impl Mesh {
     }
 
     /// Records a round trip to `server`, measured on the quorum port.
-    #[doc(hidden)]
     pub fn on_answer(&mut self, server: ServerId, took_us: u64) {
         if let Some(peer) = self.peers.get_mut(&server) {
             peer.record.round_trip.on_answer(took_us);
@@ -291,7 +290,6 @@ impl Mesh {
     }
 
     /// How long TCP gets to resume delivery from `server` after a network outage.
-    #[doc(hidden)]
     pub fn recovery_ms(&self, server: ServerId) -> u64 {
         let recent_us = self.peers.get(&server).and_then(|peer| peer.record.round_trip.recent_us());
         timers::recovery_ms(self.distance_ms(), recent_us.unwrap_or(0) / 1000)

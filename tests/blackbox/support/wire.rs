@@ -6,9 +6,9 @@
 use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::framed;
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::framed;
 
 pub fn frame(body: impl FnOnce(&mut Writer<'_>)) -> Vec<u8> {
     let mut bytes = Vec::new();

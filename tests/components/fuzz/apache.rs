@@ -5,9 +5,9 @@
 use super::Target;
 use super::generator::{Generator, join, split};
 use super::{txns, wire};
-use ringkeeper::codec::Writer;
-use ringkeeper::convert::{ImportOptions, import};
-use ringkeeper::snapshot;
+use ringkeeper_convert::{ImportOptions, import};
+use ringkeeper_state::snapshot;
+use ringkeeper_wire::codec::Writer;
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;

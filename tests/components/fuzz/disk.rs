@@ -7,11 +7,11 @@
 use super::Target;
 use super::generator::Generator;
 use super::txns::{self, RULES};
-use ringkeeper::base::{SessionId, WallMs, Zxid, limits};
-use ringkeeper::journal::{BatchId, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
-use ringkeeper::mail::Changes;
-use ringkeeper::snapshot::{self, SnapshotHead, SnapshotWriter};
-use ringkeeper::tree::Tree;
+use ringkeeper_state::journal::{BatchId, DiskEffect, Journal, JournalPosition, Recovery, SegmentId};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::{self, SnapshotHead, SnapshotWriter};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid, limits};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
@@ -107,7 +107,7 @@ fn good_journal() -> &'static GoodJournal {
         let mut journal = Journal::new(JournalPosition::fresh(77, Zxid::ZERO), SEGMENT_BYTES);
         let (mut files, mut landed, mut records) = (BTreeMap::new(), Vec::new(), Vec::new());
         let mut rng = Generator::new(1, 1, 1);
-        let mut now = ringkeeper::base::Instant(0);
+        let mut now = ringkeeper_wire::base::Instant(0);
         for round in 0..40 {
             let mut effects = Vec::new();
             if round % 7 == 3 {
@@ -244,7 +244,7 @@ fn good_snapshot() -> &'static (Vec<u8>, i64) {
         let mut rng = Generator::new(2, 2, 2);
         for zxid in 1..400 {
             let payload = txns::payload(&mut rng, zxid);
-            let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");
+            let entry = ringkeeper_wire::codec::txn::decode(&payload).expect("as encoded");
             let _ = tree.apply(&entry.header, &entry.txn, &mut Changes::new());
         }
         let head = SnapshotHead {

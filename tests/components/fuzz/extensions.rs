@@ -2,9 +2,9 @@
 
 use super::generator::Generator;
 use super::wire;
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::{framed, multi_end, multi_header};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::{framed, multi_end, multi_header};
 
 const WRITES: [i32; 8] = [501, 502, 503, 504, 505, 1, 2, 5];
 const READS: [i32; 9] = [500, 506, 507, 508, 700, 3, 4, 8, 12];

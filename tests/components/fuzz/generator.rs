@@ -1,6 +1,6 @@
 //! Random values from a seed, and the ways in which a good input goes bad.
 
-use ringkeeper::base::SplitMix64;
+use ringkeeper_wire::base::SplitMix64;
 
 pub struct Generator(SplitMix64);
 

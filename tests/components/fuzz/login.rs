@@ -1,6 +1,6 @@
 //! What logging in reads: an operator's login file, and the tokens of strangers. Each is refused with a reason or read, never a panic.
 
-use ringkeeper::sasl::{Progress, Response, Service, Users, answer, jaas};
+use ringkeeper_auth::sasl::{Progress, Response, Service, Users, answer, jaas};
 
 use super::Target;
 use super::generator::Generator;

@@ -5,14 +5,14 @@ use super::generator::{Generator, join, split};
 use super::txns::{self, RULES};
 use super::wire;
 use bytes::Bytes;
-use ringkeeper::base::{PeerAddress, ServerId, SessionId, WallMs, Xid, Zxid};
-use ringkeeper::codec::peer::*;
-use ringkeeper::codec::peer_stream;
-use ringkeeper::codec::vote::{self, Notification, PeerState, Preamble, PreambleVersion};
-use ringkeeper::codec::{Writer, frame};
-use ringkeeper::mail::Changes;
-use ringkeeper::snapshot::{StreamChunks, StreamReader};
-use ringkeeper::tree::{Tree, TreeRules};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::{StreamChunks, StreamReader};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{PeerAddress, ServerId, SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::peer::*;
+use ringkeeper_wire::codec::peer_stream;
+use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble, PreambleVersion};
+use ringkeeper_wire::codec::{Writer, frame};
 use std::sync::OnceLock;
 
 pub const PACKETS: Target = Target { name: "packets", make: make_packets, run: run_packets };
@@ -215,7 +215,7 @@ fn good_stream() -> &'static (Vec<u8>, i64) {
         let mut rng = Generator::new(3, 3, 3);
         for zxid in 1..300 {
             let payload = txns::payload(&mut rng, zxid);
-            let entry = ringkeeper::codec::txn::decode(&payload).expect("as encoded");
+            let entry = ringkeeper_wire::codec::txn::decode(&payload).expect("as encoded");
             let _ = tree.apply(&entry.header, &entry.txn, &mut Changes::new());
         }
         let sessions = [(SessionId(7), 4000), (SessionId(8), i32::MAX)];

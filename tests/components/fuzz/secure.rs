@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use ringkeeper::tls::{
+use ringkeeper_auth::tls::{
     ClientAuth, Context, Facts, Kind, PeerKind, Secret, Session, Settings, StoreFile, is_name, open,
 };
 use rustls::crypto::ring;

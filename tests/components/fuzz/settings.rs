@@ -2,8 +2,8 @@
 
 use super::Target;
 use super::generator::{Generator, join, split};
-use ringkeeper::config::keys::KEYS;
-use ringkeeper::config::{Outside, Request, assemble, placement};
+use ringkeeper_config::keys::KEYS;
+use ringkeeper_config::{Outside, Request, assemble, placement};
 use std::net::IpAddr;
 use std::path::Path;
 

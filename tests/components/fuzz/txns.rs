@@ -3,11 +3,11 @@
 use super::Target;
 use super::generator::{Generator, join, split};
 use super::wire;
-use ringkeeper::base::{HashSecret, SessionId, WallMs, Xid, Zxid};
-use ringkeeper::codec::txn::{self, CreateKind, Entry, Txn, TxnDigest, TxnHeader};
-use ringkeeper::mail::Changes;
-use ringkeeper::snapshot::{self, SnapshotHead, SnapshotWriter};
-use ringkeeper::tree::{Tree, TreeRules};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::{self, SnapshotHead, SnapshotWriter};
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{HashSecret, SessionId, WallMs, Xid, Zxid};
+use ringkeeper_wire::codec::txn::{self, CreateKind, Entry, Txn, TxnDigest, TxnHeader};
 use std::borrow::Cow;
 
 pub const TRANSACTIONS: Target = Target { name: "transactions", make, run };

@@ -2,11 +2,11 @@
 
 use super::Target;
 use super::generator::{Generator, join, split};
-use ringkeeper::base::{Acl, Id, SessionId};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply::framed;
-use ringkeeper::codec::request::{ConnectRequest, Request, RequestHeader};
-use ringkeeper::codec::{Reader, Writer, frame};
+use ringkeeper_wire::base::{Acl, Id, SessionId};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply::framed;
+use ringkeeper_wire::codec::request::{ConnectRequest, Request, RequestHeader};
+use ringkeeper_wire::codec::{Reader, Writer, frame};
 
 pub const FRAMES: Target = Target { name: "frames", make: make_frames, run: run_frames };
 pub const REQUESTS: Target = Target { name: "requests", make: make_request, run: run_request };
@@ -195,7 +195,7 @@ pub fn handshake(rng: &mut Generator) -> Vec<u8> {
     w.i32(if is_plain { 10_000 } else { rng.number() as i32 });
     let session = if is_plain { 0 } else { rng.number() };
     w.i64(session);
-    let password = ringkeeper::session::Passwords::default().of(SessionId(session));
+    let password = ringkeeper_state::session::Passwords::default().of(SessionId(session));
     w.buffer(Some(if rng.one_in(3) { &password } else { &[0; 16] }));
     if !rng.one_in(4) {
         w.bool(rng.one_in(2));

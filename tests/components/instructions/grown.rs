@@ -1,6 +1,6 @@
 //! Listings, multis and deletions on parents that have grown side by side.
 
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::rig::{CLIENTS, DATA, Rig, create, delete, multi, set_data};
 use super::{meter, wire};

@@ -1,6 +1,6 @@
 //! The way from one core to another, without what the caches of two cores make of it and without a sleeper to wake.
 
-use ringkeeper::runtime::{Wake, mailbox};
+use ringkeeper_server::{Wake, mailbox};
 
 use super::meter;
 

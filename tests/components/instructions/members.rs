@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkeeper::base::{LinkId, ServerId};
-use ringkeeper::replica::{EnsembleSettings, PeerEffect, PeerNews, PeerPort};
-use ringkeeper::zab::View;
+use ringkeeper_machines::replica::{EnsembleSettings, PeerEffect, PeerNews, PeerPort};
+use ringkeeper_wire::base::{LinkId, ServerId};
+use ringkeeper_zab::View;
 
 use super::meter;
 use super::rig::{CLIENTS, DATA, Rig, ZNODES, create, path, set_data};

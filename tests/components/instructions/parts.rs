@@ -3,17 +3,17 @@
 use std::borrow::Cow;
 use std::hint::black_box;
 
-use ringkeeper::base::{Id, SessionId, WallMs, Xid, Zxid, limits, open_acl};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply;
-use ringkeeper::codec::request::{Request, RequestHeader};
-use ringkeeper::codec::txn::{self, CreateKind, Txn, TxnDigest, TxnHeader};
-use ringkeeper::codec::{Reader, frame};
-use ringkeeper::journal::{BatchId, DiskEffect, Journal, JournalPosition};
-use ringkeeper::mail::Changes;
-use ringkeeper::prep::{Prep, Rules};
-use ringkeeper::tree::auth::AuthRules;
-use ringkeeper::tree::{Tree, TreeRules};
+use ringkeeper_state::journal::{BatchId, DiskEffect, Journal, JournalPosition};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::prep::{Prep, Rules};
+use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_state::tree::{Tree, TreeRules};
+use ringkeeper_wire::base::{Id, SessionId, WallMs, Xid, Zxid, limits, open_acl};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply;
+use ringkeeper_wire::codec::request::{Request, RequestHeader};
+use ringkeeper_wire::codec::txn::{self, CreateKind, Txn, TxnDigest, TxnHeader};
+use ringkeeper_wire::codec::{Reader, frame};
 
 use super::meter;
 use super::rig::{DATA, ZNODES, path, set_data};

@@ -1,6 +1,6 @@
 //! Reads, from the bytes of a request to the bytes of its reply.
 
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::meter;
 use super::rig::{CLIENTS, Rig, ZNODES, path};

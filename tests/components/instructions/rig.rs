@@ -1,12 +1,12 @@
 //! A server's machines without a driver: a replica, a shard with clients, and one beside it that only follows.
 
-use ringkeeper::base::{ConnId, Instant, Now, ShardId, WallMs};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::reply;
-use ringkeeper::journal::{BatchId, DiskNews};
-use ringkeeper::mail::ToShard;
-use ringkeeper::replica::{self, EnsembleSettings, NoMedia, ReaperSettings, Replica, SnapshotSettings};
-use ringkeeper::shard::{self, Shard};
+use ringkeeper_machines::replica::{self, EnsembleSettings, NoMedia, ReaperSettings, Replica, SnapshotSettings};
+use ringkeeper_machines::shard::{self, Shard};
+use ringkeeper_state::journal::{BatchId, DiskNews};
+use ringkeeper_state::mail::ToShard;
+use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, WallMs};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::reply;
 
 use super::wire;
 
@@ -42,7 +42,7 @@ pub fn create(xid: i32, path: &str, data: &[u8]) -> Vec<u8> {
         w.i32(OpCode::Create.code());
         w.string(path);
         w.buffer(Some(data));
-        w.acl(&ringkeeper::base::open_acl());
+        w.acl(&ringkeeper_wire::base::open_acl());
         w.i32(0); // persistent
     })
 }

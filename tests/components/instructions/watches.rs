@@ -1,7 +1,7 @@
 //! A thousand watchers: an event for all of them, and a write that concerns none.
 
-use ringkeeper::base::ConnId;
-use ringkeeper::codec::opcode::OpCode;
+use ringkeeper_wire::base::ConnId;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 use super::meter;
 use super::rig::{DATA, Rig, path, set_data};

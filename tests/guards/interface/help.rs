@@ -2,34 +2,11 @@
 
 use super::{outcome, ringkeeper};
 
-/// Scripts, alerts and bookmarks name these pages. One that is merged into another keeps its name as an alias.
-const PAGES: &str = "\
-    RingkeeperBackupStopped RingkeeperCertificateExpires RingkeeperClocksDiffer RingkeeperDigestsDiffer \
-    RingkeeperDiskFillsUp RingkeeperDiskFull RingkeeperDiskLow RingkeeperFrequentElections RingkeeperHistoryIsShort \
-    RingkeeperMemberBehind RingkeeperMemberDown RingkeeperNoLeader RingkeeperQuorumAtRisk RingkeeperSessionsExpiring \
-    RingkeeperSlowDisk RingkeeperTreeFillsUp RingkeeperTreeIsFull alerts audit backup building codes commands \
-    configuration console containers deleted differences disaster disks elections end-session faults from-bitnami \
-    from-keeper from-zookeeper history http index inspect journal kubernetes limits member memory metrics monitoring \
-    network ok-to-stop operations packages paths profiles reconfig recover releases reload restart sasl settings \
-    shell slow space start status tls tuning variables words zkcli";
-
 #[track_caller]
 fn said(line: &str, code: i32) -> String {
     let (ended, text) = outcome(ringkeeper().args(line.split(' ')));
     assert_eq!(ended, Some(code), "{line}: {text}");
     text
-}
-
-#[test]
-#[ignore = "exhaustive"]
-fn every_released_page_is_still_a_topic_and_a_man_page() {
-    let folder = tempfile::tempdir().unwrap();
-    assert_eq!(outcome(ringkeeper().args(["help", "--write"]).arg(folder.path())).0, Some(0));
-    for page in PAGES.split(' ') {
-        let text = said(&format!("help {page}"), 0);
-        assert!(text.contains("\n===") || text.contains("From `ringkeeper help"), "{page} has no title");
-        assert!(folder.path().join(format!("man7/ringkeeper-{page}.7")).exists(), "{page}");
-    }
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! The names and exit codes of each release are still there: commands, flags, settings, routes, words and metrics.
+//! The names and exit codes of the last release are still there: commands, flags, settings, routes, words and metrics.
 //!
-//! A failure here means that a script or a dashboard written for a release would break. Bring back what it names; a new name can
-//! stand beside it. Additions need no change here. `record.py` writes the lists of a new release.
+//! A failure here means that a script or a dashboard written for that release would break. Bring back what it names. If users gain
+//! from the break, delete the row and put the upgrade step into the release notes. `record.py` replaces the lists at a release.
 
 mod commands;
 mod exit_codes;
@@ -20,22 +20,15 @@ use std::time::{Duration, Instant};
 /// Only a failing test waits so long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The rows of a list, of every release. Cells that a row lacks are empty.
+/// The rows of a list. Cells that a row lacks are empty.
 fn recorded<const CELLS: usize>(list: &str) -> Vec<[String; CELLS]> {
-    let mut rows = Vec::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/guards/interface")).unwrap() {
-        // A release has only the rows that it adds, and no file if it adds none.
-        let additions = entry.unwrap().path().join(format!("{list}.tsv"));
-        if additions.exists() {
-            for line in fs::read_to_string(additions).unwrap().lines() {
-                let mut cells = line.split('\t');
-                rows.push(std::array::from_fn(|_| cells.next().unwrap_or("").to_owned()));
-            }
-        }
-    }
-    assert!(!rows.is_empty(), "no release has a list of {list}");
-    rows.sort();
-    rows.dedup();
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/guards/interface/v0_7_0/{list}.tsv"));
+    let row = |line: &str| {
+        let mut cells = line.split('\t');
+        std::array::from_fn(|_| cells.next().unwrap_or("").to_owned())
+    };
+    let rows: Vec<_> = fs::read_to_string(file).unwrap().lines().map(row).collect();
+    assert!(!rows.is_empty(), "the list of {list} is empty");
     rows
 }
 
@@ -54,7 +47,7 @@ fn outcome(command: &mut Command) -> (Option<i32>, String) {
 
 #[track_caller]
 fn assert_kept(broken: &[String]) {
-    assert!(broken.is_empty(), "a release had what this build lacks:\n{}", broken.join("\n"));
+    assert!(broken.is_empty(), "the last release had what this build lacks:\n{}", broken.join("\n"));
 }
 
 /// The same for what a server shows only after a while.

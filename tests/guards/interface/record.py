@@ -1,10 +1,9 @@
 #!/usr/bin/env tests/python
 """Lists the names that a release offers, from its binary and its sources. The tests in this folder hold later builds to the lists.
 
-    RINGKEEPER_BIN=BINARY tests/guards/interface/record.py CHECKOUT tests/guards/interface/v0_4_0
+    RINGKEEPER_BIN=BINARY tests/guards/interface/record.py CHECKOUT tests/guards/interface/v0_7_0
 
-The tests read every folder here, so a new one gets only the lines that no other has.
-A folder that exists is never written again: it is the promise.
+The new folder replaces that of the release before. Name it in mod.rs.
 """
 
 import contextlib
@@ -127,16 +126,12 @@ def main(source: Path, folder: Path) -> None:
             + re.findall(r'KeeperWord::\w+, "(\w{4})"', (source / "src/state/words/keeper.rs").read_text()),
             "metrics": [f"{name}\t{kind}\t{roles(name, told)}" for name, _, kind in rows(pages["metrics"])],
             "mntr": [f"{name}\t{roles(name, told)}" for name in sorted(set().union(*told.values())) if name.startswith("zk_")],
-            "topics": sorted(pages),
             "routes": list(routes(pages["paths"], source, port)),
         }
     folder.mkdir()
     for name, lines in lists.items():
-        known = {line for file in folder.parent.glob(f"*/{name}.tsv") for line in file.read_text().splitlines()}
-        new = [line for line in map(str.rstrip, lines) if line not in known]
-        if new:
-            (folder / f"{name}.tsv").write_text("".join(f"{line}\n" for line in new))
-        print(f"{name}: {len(lines)}, {len(new)} new")
+        (folder / f"{name}.tsv").write_text("".join(f"{line.rstrip()}\n" for line in lines))
+        print(f"{name}: {len(lines)}")
 
 
 if __name__ == "__main__":

@@ -117,7 +117,7 @@ fn a_leader_and_a_follower_tell_every_metric() {
 /// Also those that need TLS, a quota or a client. The code that writes the page makes the catalogue.
 #[test]
 fn the_catalogue_has_every_metric() {
-    let catalogue = ringkeeper::admin::catalogue();
+    let catalogue = ringkeeper_machines::admin::catalogue();
     let has = |name: &str, kind: &str| catalogue.iter().any(|metric| metric.name == name && metric.kind == kind);
     let lacks = recorded("metrics").into_iter().filter(|[name, kind]| !has(name, kind));
     assert_kept(&lacks.map(|row| row.join(", a ")).collect::<Vec<_>>());

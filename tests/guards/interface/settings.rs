@@ -2,22 +2,12 @@
 
 use std::fs;
 
-use ringkeeper::config::environment::VARIABLES;
-use ringkeeper::config::keys::{self, Class};
+use ringkeeper_config::environment::VARIABLES;
 use ringkeeper_config::environment::confluent_variables;
+use ringkeeper_config::keys::{self, Class};
 
 use super::support::scratch;
 use super::{assert_kept, outcome, recorded, ringkeeper};
-
-/// 0.1.0 lists these as honoured, but they have no effect in any release.
-const WITHOUT_EFFECT: [&str; 6] = [
-    "serverCnxnFactory",
-    "enableEagerACLCheck",
-    "leader.nodelay",
-    "follower.nodelay",
-    "multiAddress.reachabilityCheckEnabled",
-    "multiAddress.reachabilityCheckTimeoutMs",
-];
 
 /// A name that a row stands for.
 fn instance(name: &str) -> String {
@@ -50,7 +40,7 @@ fn every_setting_keeps_its_effect_and_its_name_in_jvmflags() {
         let is_kept = keys::in_file(&instance(&name)).is_some_and(|key| match key.class {
             Class::Honoured(..) | Class::Ensemble(..) => true,
             Class::Refused(..) => effect == "refused",
-            _ => effect != "honoured" || WITHOUT_EFFECT.contains(&name.as_str()),
+            _ => effect != "honoured",
         });
         if !is_kept {
             broken.push(format!("{name}, {effect}"));

@@ -1,20 +1,35 @@
-//! The public library of each release is still there: this test compiles.
+//! Programs that follow the manual of the last release still compile and work.
 //!
-//! An error here means that a program written for a release would break. Bring back what the failing line names; a new
-//! form can stand beside it. Additions need no change here. `generate.py` writes the folder of a new release.
+//! `counter.rs` and `lock.rs` are that release's examples. Replace them only at a release.
 
-// The checks are never called, and spell out types that nobody would write by hand.
-#![allow(dead_code, unused_imports, irrefutable_let_patterns, deprecated, unsafe_code, clippy::all)]
+#[expect(dead_code, reason = "its `main` only has to compile")]
+mod counter;
+#[expect(dead_code, reason = "its `main` only has to compile")]
+mod lock;
 
-mod at_20175c0;
-mod at_83794d1;
-pub mod exact;
-mod v0_2_0;
-mod v0_3_0;
-mod v0_4_0;
-#[rustfmt::skip]
-mod v0_4_0_hidden;
-mod v0_5_0;
-#[rustfmt::skip]
-mod v0_5_0_hidden;
-mod v0_6_0;
+use ringkeeper::client::{Client, Details, NewNode, Options};
+use ringkeeper::testing::TestServer;
+
+#[test]
+fn the_lock_example_gives_a_later_holder_a_greater_token() {
+    let server = TestServer::start().unwrap();
+    let options = Options::new(&server.connect_string()).unwrap();
+    let first = lock::acquire(&options, "/lock").unwrap().fencing_token;
+    assert!(lock::acquire(&options, "/lock").unwrap().fencing_token > first);
+}
+
+#[test]
+fn the_examples_of_the_library_page_through_children_after_a_restart() {
+    let mut server = TestServer::with_settings(&[("tickTime", "500")]).unwrap();
+    let options = Options::new(&server.connect_string()).unwrap();
+    let writer = Client::connect(&options).unwrap();
+    for path in ["/jobs", "/jobs/c", "/jobs/a", "/jobs/b"] {
+        writer.create(NewNode::new(path, b"")).wait().unwrap();
+    }
+    server.stop().unwrap();
+    server.restart().unwrap();
+    let reader = Client::connect(&options).unwrap();
+    reader.add_auth("linearizable", b"").wait().unwrap();
+    let first = reader.children_page("/jobs", "", 2, Details::default()).wait().unwrap();
+    assert!(first.names == ["a", "b"] && first.has_more);
+}

@@ -3,12 +3,12 @@
 use std::collections::VecDeque;
 use std::fmt::Write;
 
-use ringkeeper::base::{ConnId, Id, Instant, Origin, SessionId, ShardId, Xid, Zxid, open_acl};
-use ringkeeper::codec::Writer;
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::mail::{AnswerKind, Connect, Entry, Past, Service, Submit, ToReplica};
-use ringkeeper::replica::Replica;
-use ringkeeper::tree::Tree;
+use ringkeeper_machines::replica::Replica;
+use ringkeeper_state::mail::{AnswerKind, Connect, Entry, Past, Service, Submit, ToReplica};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{ConnId, Id, Instant, Origin, SessionId, ShardId, Xid, Zxid, open_acl};
+use ringkeeper_wire::codec::Writer;
+use ringkeeper_wire::codec::opcode::OpCode;
 
 const SHARD: ShardId = ShardId(0);
 const SESSION_MS: i32 = 4_000;

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper::base::Zxid;
-use ringkeeper::codec::peer::{Packet, PacketKind};
-use ringkeeper::journal::record_zxid;
+use ringkeeper_state::journal::record_zxid;
+use ringkeeper_wire::base::Zxid;
+use ringkeeper_wire::codec::peer::{Packet, PacketKind};
 
 /// A member, and which of its lives.
 pub type Process = (usize, u32);

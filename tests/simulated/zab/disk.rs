@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use ringkeeper::base::{SessionId, WallMs, Xid, Zxid, limits};
-use ringkeeper::codec::txn::{Txn, TxnHeader};
-use ringkeeper::journal::{DiskEffect, SegmentId};
-use ringkeeper::mail::Changes;
-use ringkeeper::replica::{EpochFile, Settings, reload};
-use ringkeeper::snapshot::{SnapshotHead, SnapshotWriter, read_head};
 use ringkeeper_machines::replica::testing::MemoryDisk;
+use ringkeeper_machines::replica::{EpochFile, Settings, reload};
+use ringkeeper_state::journal::{DiskEffect, SegmentId};
+use ringkeeper_state::mail::Changes;
+use ringkeeper_state::snapshot::{SnapshotHead, SnapshotWriter, read_head};
+use ringkeeper_wire::base::{SessionId, WallMs, Xid, Zxid, limits};
+use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 
 #[derive(Default)]
 pub struct Disk {

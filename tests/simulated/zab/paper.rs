@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringkeeper::base::Zxid;
+use ringkeeper_wire::base::Zxid;
 
 use crate::deeds::{Deed, Deeds, Process, Txn};
 

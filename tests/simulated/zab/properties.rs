@@ -5,7 +5,7 @@
 
 use std::sync::OnceLock;
 
-use ringkeeper::base::{SplitMix64, Zxid};
+use ringkeeper_wire::base::{SplitMix64, Zxid};
 
 use crate::deeds::{Deed, Deeds};
 use crate::{paper, script};

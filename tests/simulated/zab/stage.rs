@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringkeeper::base::{Instant, LinkId, Now, PeerAddress, ServerId, WallMs};
-use ringkeeper::codec::peer::Packet;
-use ringkeeper::journal::{self, DiskEffect, DiskNews};
-use ringkeeper::mail::{Service, ToReplica, ToShard};
-use ringkeeper::replica::{
+use ringkeeper_machines::replica::{
     self, Effects, EmptyDisk, EnsembleSettings, EpochFile, PeerEffect, PeerNews, PeerPort, Replica, Settings,
     SnapshotSettings, Stretch, StretchEffect, StretchNews,
 };
-use ringkeeper::zab::View;
+use ringkeeper_state::journal::{self, DiskEffect, DiskNews};
+use ringkeeper_state::mail::{Service, ToReplica, ToShard};
+use ringkeeper_wire::base::{Instant, LinkId, Now, PeerAddress, ServerId, WallMs};
+use ringkeeper_wire::codec::peer::Packet;
+use ringkeeper_zab::View;
 
 use crate::client::Client;
 use crate::deeds::{Deed, Deeds};
@@ -280,7 +280,8 @@ impl Stage {
         if let Some(what) = out.reload {
             let (now, mut out) = (self.now(), Effects::default());
             let Actor { replica, disk, .. } = self.actor(member);
-            replica.as_mut().expect("it has asked for it").on_reload(what, &disk.files, now, &mut out);
+            let replica = replica.as_mut().expect("it has asked for it");
+            replica.on_reloaded(replica.reload_order(what).read(&disk.files), now, &mut out);
             self.carry_out(member, out);
         }
         if let Some(halt) = out.halt {

@@ -1,14 +1,14 @@
 //! Connections between members, and what passes them, as a reader of a story is told.
 
-use ringkeeper::base::{LinkId, Zxid};
-use ringkeeper::codec::opcode::OpCode;
-use ringkeeper::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
-use ringkeeper::codec::peer_stream::cut;
-use ringkeeper::codec::txn::{self, Txn};
-use ringkeeper::codec::vote::{self, Notification, PeerState, Preamble};
-use ringkeeper::replica::PeerPort;
-use ringkeeper::snapshot::StreamReader;
-use ringkeeper::tree::TreeRules;
+use ringkeeper_machines::replica::PeerPort;
+use ringkeeper_state::snapshot::StreamReader;
+use ringkeeper_state::tree::TreeRules;
+use ringkeeper_wire::base::{LinkId, Zxid};
+use ringkeeper_wire::codec::opcode::OpCode;
+use ringkeeper_wire::codec::peer::{AckEpoch, Forwarded, Packet, PacketKind};
+use ringkeeper_wire::codec::peer_stream::cut;
+use ringkeeper_wire::codec::txn::{self, Txn};
+use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble};
 
 const FIELD_BYTES_MAX: usize = 4 << 20;
 

@@ -5,14 +5,14 @@
 
 use std::collections::VecDeque;
 
-use ringkeeper::base::limits::MAILBOX_MESSAGES;
-use ringkeeper::base::{ConnId, Instant, Now, ShardId, WallMs};
-use ringkeeper::bench::wire;
-use ringkeeper::mail::{ToReplica, ToShard};
-use ringkeeper::replica::{self, NoMedia, Replica, SnapshotSettings};
-use ringkeeper::runtime::{Inbox, Outbox, Wake, mailbox};
-use ringkeeper::shard::{self, Shard};
+use ringkeeper_bench::wire;
+use ringkeeper_machines::replica::{self, NoMedia, Replica, SnapshotSettings};
+use ringkeeper_machines::shard::{self, Shard};
+use ringkeeper_server::{Inbox, Outbox, Wake, mailbox};
+use ringkeeper_state::mail::{ToReplica, ToShard};
 use ringkeeper_state::tree::PREFETCHED;
+use ringkeeper_wire::base::limits::MAILBOX_MESSAGES;
+use ringkeeper_wire::base::{ConnId, Instant, Now, ShardId, WallMs};
 
 /// The number of znodes, their paths and the writes per turn match `tests/components/instructions`.
 const ZNODES: usize = 8192;

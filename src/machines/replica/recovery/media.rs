@@ -40,10 +40,6 @@ pub trait BootMedia {
     fn progress_files(&self) -> io::Result<Vec<JournalProgress>> {
         Ok(Vec::new())
     }
-    /// The former name of [`BootMedia::progress_files`].
-    fn notes(&self) -> io::Result<Vec<JournalProgress>> {
-        self.progress_files()
-    }
 }
 
 /// An empty disk.

@@ -14,7 +14,7 @@ fn weight(members: &Members, at: usize) -> u64 {
 }
 
 fn limit(members: &mut Members, at: usize, bytes: u64) {
-    members.replicas[at].limit_tree(TreeLimit { bytes, error: FULL });
+    members.replicas[at].set_tree_limit(TreeLimit { bytes, error: FULL });
 }
 
 fn set_data(path: &str, data: &[u8]) -> (OpCode, Bytes) {

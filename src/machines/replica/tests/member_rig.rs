@@ -121,7 +121,7 @@ impl Rig {
         self.mail.extend(out.mail.into_iter().map(|(_, mail)| mail));
         if let Some(what) = out.reload {
             let disk = self.disk.clone();
-            self.take(&mut |replica, now, out| replica.on_reload(what, &disk, now, out));
+            self.take(&mut |replica, now, out| replica.on_reloaded(replica.reload_order(what).read(&disk), now, out));
         }
         assert_eq!(out.halt, None);
     }

@@ -125,7 +125,7 @@ fn snapshots_of_a_large_tree(by_bytes: bool) -> Vec<u64> {
     let snapshots = SnapshotSettings { snap_count: 100, ..settings.snapshots.clone() };
     let Booted { mut replica, effects: mut out, .. } =
         boot(&NoMedia, Settings { snapshots, ..settings }, 1, at(0)).unwrap();
-    replica.snapshot_by_bytes(by_bytes);
+    replica.core.storage.snapshots.waits_for_bytes = by_bytes;
     let origin = connect(&mut replica, 0, SessionId::NONE, 40_000, at(1));
     let (session, mut begun) = (only_session(&replica), Vec::new());
     for xid in 0..5_000 {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringkeeper_config::EnginePreference;
-use ringkeeper_machines::replica::{BootMedia, EpochFile, Halt, Reload, StretchNews};
+use ringkeeper_machines::replica::{EpochFile, Halt, Reload, ReloadOrder, StretchNews};
 use ringkeeper_machines::shard::Shard;
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::{HostFacts, ToReplica};
@@ -57,7 +57,9 @@ impl ReplicaMachine for Player {
         }
     }
     fn on_host(&mut self, _: HostFacts) {}
-    fn on_reload(&mut self, _: Reload, _: &dyn BootMedia, _: Now, _: &mut Effects) {}
+    fn reload_order(&self, _: Reload) -> ReloadOrder {
+        unreachable!("it asks for no reload")
+    }
     fn on_stretch(&mut self, _: StretchNews, _: Now, _: &mut Effects) {}
     fn last_logged(&self) -> Zxid {
         Zxid::ZERO
@@ -150,7 +152,6 @@ fn start(connect_to: Option<u16>) -> Running {
             from_shards: Vec::new(),
             to_shards: ShardMail::new(Vec::new()),
             disk,
-            dirs,
             host: Arc::new(Board::default()),
             peers: Some(Peers::new(listeners, resolver, Allowlist::new(callers), None, epochs, None, KeepAlive::Off)),
             journal_reader: None,
