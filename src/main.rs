@@ -202,7 +202,12 @@ fn export(args: &ExportArgs) -> Outcome {
         ringkeeper_sys::layout::check_roles(&args.data_dir, log_dir)
             .map_err(|error| ringkeeper_convert::ConvertError::Refused(error.to_string()))?;
         let dirs = ringkeeper_server::DataDirs::new(&args.data_dir, log_dir);
-        ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, progress)
+        let options = ringkeeper_convert::ExportOptions { apache_keeps_ttl_znodes: args.extended_types_enabled };
+        ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)
+    })
+    .map_err(|error| match error.code() {
+        Some("RK2320") => error.hint("then repeat this command with --extended-types-enabled"),
+        _ => error,
     })
 }
 

@@ -203,6 +203,10 @@ pub struct ExportArgs {
     #[arg(long, value_name = "DIR")]
     pub data_log_dir: Option<PathBuf>,
 
+    /// Confirm that Apache runs with extendedTypesEnabled=true; needed if the data has TTL znodes.
+    #[arg(long)]
+    pub extended_types_enabled: bool,
+
     /// Directory in which to create Apache's version-2; must not contain data yet.
     pub apache_dir: PathBuf,
 }

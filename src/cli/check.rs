@@ -159,7 +159,7 @@ impl Findings {
             self.facts.push(
                 "the contents of the data directory are not verified; `ringkeeper inspect` checks them".to_owned(),
             );
-            let rules = TreeRules { extended_types: config.znode.extended_types_enabled, ..TreeRules::default() };
+            let rules = TreeRules { extended_types: config.znode.keeps_ttl_znodes(), ..TreeRules::default() };
             // The purge of releases 0.1 and 0.2 could delete one journal file too many. This release may take that for
             // lost data, so warn before the upgrade.
             let damage = check_old_purge(&DataDirs::new(&journal.data_dir, &journal.data_log_dir), rules);

@@ -244,9 +244,8 @@ impl Default for AuthConfig {
 /// Container and TTL znodes, and the limits of the tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZnodeConfig {
-    /// Enables TTL znodes. On by default, unlike in Apache, because turning it on later changes the meaning of stored
-    /// `ephemeralOwner` values.
-    pub extended_types_enabled: bool,
+    /// `extendedTypesEnabled`, if it is set. ringkeeper and Apache have different defaults.
+    pub extended_types_enabled: Option<bool>,
     /// Interval between scans for empty containers and expired TTL znodes (ZN-43).
     pub container_check_interval_ms: u32,
     /// Maximum deletions per minute by those scans (ZN-44).
@@ -261,10 +260,22 @@ pub struct ZnodeConfig {
     pub tree_full_error: ErrorCode,
 }
 
+impl ZnodeConfig {
+    /// Whether ringkeeper keeps TTL znodes with these settings.
+    pub fn keeps_ttl_znodes(&self) -> bool {
+        self.extended_types_enabled.unwrap_or(true)
+    }
+
+    /// Whether Apache keeps TTL znodes with these settings. Otherwise it deletes them when it starts to lead.
+    pub fn apache_keeps_ttl_znodes(&self) -> bool {
+        self.extended_types_enabled.unwrap_or(false)
+    }
+}
+
 impl Default for ZnodeConfig {
     fn default() -> Self {
         ZnodeConfig {
-            extended_types_enabled: true,
+            extended_types_enabled: None,
             container_check_interval_ms: 60_000,
             container_max_per_minute: 10_000,
             multi_ops_max: limits::MULTI_OPS_MAX,

@@ -5,8 +5,41 @@ use std::path::Path;
 
 use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, rebuild, verify_journal};
 use ringkeeper_state::snapshot;
+use ringkeeper_state::tree::Tree;
 
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
+
+/// What is known about the Apache that will load an export.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ExportOptions {
+    /// Apache runs with `extendedTypesEnabled=true`. Otherwise it takes a TTL znode for an ephemeral of a session that
+    /// has ended, and deletes it at startup.
+    pub apache_keeps_ttl_znodes: bool,
+}
+
+impl ExportOptions {
+    /// Fails if Apache would not keep all of `tree`.
+    fn check(self, tree: &Tree) -> Result<(), ConvertError> {
+        match tree.ttl_znodes().next().filter(|_| !self.apache_keeps_ttl_znodes) {
+            Some(first) => {
+                Err(ConvertError::TtlZnodes { count: tree.ttl_znodes().count(), example: first.path().to_owned() })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// Fails if [`export`] would refuse the present tree. The server may be running, so that a caller can check before it
+/// stops the server.
+///
+/// Files that cannot be read pass, because a running server deletes old files. [`export`] checks everything again.
+pub fn check_export(media: &dyn BootMedia, options: ExportOptions) -> Result<(), ConvertError> {
+    if options.apache_keeps_ttl_znodes {
+        return Ok(());
+    }
+    let read = || rebuild(media, &Inventory::take(media)?, tree_rules(), None, 1, |_, _| {});
+    read().or_else(|_| read()).map_or(Ok(()), |rebuilt| options.check(&rebuilt.state.tree))
+}
 
 /// Exports `data_dir` to `apache_dir/version-2`, which must not contain data yet. The server must be stopped. `media`
 /// gives access to the server's snapshots and journal. `report_progress` gets a line of progress every two seconds.
@@ -16,6 +49,7 @@ pub fn export(
     data_dir: &Path,
     media: &dyn BootMedia,
     apache_dir: &Path,
+    options: ExportOptions,
     report_progress: &mut dyn FnMut(&str),
 ) -> Result<Report, ConvertError> {
     let progress = &mut Progress::new(report_progress);
@@ -44,6 +78,7 @@ pub fn export(
     verify_journal(media, &progress_files, &inventory, &position).map_err(unreadable)?;
     let snapshot_zxid =
         snapshot.ok_or_else(|| ConvertError::Refused(format!("{}: no snapshot", ringkeeper_dir.display())))?;
+    options.check(&state.tree)?;
     let skipped = inventory.snapshots.iter().filter(|zxid| **zxid > snapshot_zxid);
     let mut remarks: Vec<_> =
         skipped.map(|zxid| format!("{} cannot be read, left out", snapshot::file_name(*zxid))).collect();

@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 pub use apache_log::each_apache_transaction;
 pub use apache_snapshot::{backup_bytes, read_backup_within, write_backup};
 pub use compression::is_packed;
-pub use export::export;
+pub use export::{ExportOptions, check_export, export};
 pub use import::{ImportOptions, import, read_apache, read_apache_snapshot, rehearse_import, write_snapshot};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::{HashSecret, Zxid};
@@ -46,6 +46,12 @@ pub enum ConvertError {
     /// The command cannot convert these directories.
     #[error("{0}")]
     Refused(String),
+    /// Apache would delete the TTL znodes of an export. `example` is the path of one of them.
+    #[error(
+        "the data has TTL znodes ({count}, such as {example}), which Apache deletes unless it runs with \
+         extendedTypesEnabled=true; add that line to Apache's zoo.cfg"
+    )]
+    TtlZnodes { count: usize, example: String },
 }
 
 impl ConvertError {
@@ -55,6 +61,7 @@ impl ConvertError {
             ConvertError::Io { .. } => "RK2301",
             ConvertError::Bad { .. } => "RK2302",
             ConvertError::Refused(_) => "RK2303",
+            ConvertError::TtlZnodes { .. } => "RK2320",
         }
     }
 }

@@ -81,7 +81,7 @@ fn a_minimal_file_gives_the_defaults() {
         (3000, 6000, 60_000)
     );
     assert_eq!(config.journal.data_log_dir, Path::new("/d"));
-    assert!(config.znode.extended_types_enabled);
+    assert!(config.znode.keeps_ttl_znodes() && !config.znode.apache_keeps_ttl_znodes());
     assert_eq!(config.warnings, vec![]);
     assert_eq!(config.config_text, BASE);
     assert_eq!(config.startable(), Ok(()));
@@ -311,7 +311,8 @@ fn special_values_mean_what_they_mean_in_zookeeper() {
     assert_eq!((config.quorum.commit_log_count, config.quorum.snapshot_size_factor), (500, None));
     assert_eq!(good("autopurge.purgeInterval=90m").journal.purge_interval_ms, 5_400_000);
     assert_eq!(good("DigestAuthenticationProvider.digestAlg=sha3-256").auth.digest_algorithm, DigestAlg::Sha3_256);
-    assert!(!good("extendedTypesEnabled=false").znode.extended_types_enabled);
+    assert!(!good("extendedTypesEnabled=false").znode.keeps_ttl_znodes());
+    assert!(good("extendedTypesEnabled=true").znode.apache_keeps_ttl_znodes());
     assert_eq!(good("tickTime=2000").client.max_session_timeout_ms, 40_000);
     assert_eq!(
         good("enforce.auth.enabled=true\nenforce.auth.schemes= ip , digest").auth.enforce_auth_schemes,

@@ -209,7 +209,7 @@ def round_trip(binary, base, compression):
     must_run(binary, "import", apache, "--data-dir", data)
     again = run(binary, "import", apache, "--data-dir", data)
     assert again.returncode != 0 and "holds data already" in again.stderr + again.stdout, again
-    must_run(binary, "export", "--data-dir", data, out)
+    must_run(binary, "export", "--extended-types-enabled", "--data-dir", data, out)
     server = Apache(out)
     try:
         resumed = Client(server.port, client.session, client.password)
@@ -226,9 +226,9 @@ def round_trip(binary, base, compression):
 def stable(binary, base, apache, data):
     """Two exports agree to the byte, also through another import; snapshots need their logs."""
     one, two, again = base / "one", base / "two", base / "again"
-    must_run(binary, "export", "--data-dir", data, one)
+    must_run(binary, "export", "--extended-types-enabled", "--data-dir", data, one)
     must_run(binary, "import", one, "--data-dir", again)
-    must_run(binary, "export", "--data-dir", again, two)
+    must_run(binary, "export", "--extended-types-enabled", "--data-dir", again, two)
     assert exported(one).name == exported(two).name
     assert exported(one).read_bytes() == exported(two).read_bytes(), "an export changes what it carries"
     shutil.copytree(apache, base / "snapshots", ignore=shutil.ignore_patterns("log.*"))

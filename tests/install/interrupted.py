@@ -4,13 +4,12 @@ import itertools
 
 from clients import writing
 from common import expect, named
-from hosts import LAYOUTS, PASSWORD
-from moving import BROKERS, LOGIN, three_hosts
+from hosts import LAYOUTS
+from moving import BROKERS, LOGIN, OPERATOR, three_hosts
 
 MEMBERS_LOG_IN = "".join(f"quorum.auth.{key}=true\n" for key in ("enableSasl", "learnerRequireSasl", "serverRequireSasl"))
 # Apache 3.9 has no DIGEST-MD5 in FIPS mode, which is its default.
 MEMBERS_LOG_IN += "fips-mode=false\n"
-OPERATOR = f"export RINGKEEPER_LOGIN=sasl RINGKEEPER_USER=app RINGKEEPER_PASSWORD={PASSWORD}"
 
 
 def interrupt(host, step):

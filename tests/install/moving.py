@@ -10,6 +10,7 @@ from hosts import JAAS, LAYOUTS, MAIN, PASSWORD, QUICK, WITH_LOGIN, Host, debian
 
 LOGIN = {"sasl_options": {"mechanism": "DIGEST-MD5", "username": "app", "password": PASSWORD}}
 UNIT_FILES = "find /etc/systemd/system ! -name ringkeeper.service.d ! -name zz-adopting.conf | sort"
+OPERATOR = f"export RINGKEEPER_LOGIN=sasl RINGKEEPER_USER=app RINGKEEPER_PASSWORD={PASSWORD}"
 BROKERS = "systemctl show -p MainPID -p ActiveState broker bound-broker"
 
 
@@ -71,6 +72,8 @@ def steps_that_must_refuse():
         write(host, "Apache", 2)
         host.run("sed -i /admin.serverPort/d /etc/ringkeeper/zoo.cfg; sh plan stop; sh plan start")
         expect("=2147483648" in host.run("systemctl show -p MemoryMax ringkeeper"), "Apache's memory limit is lost")
+        refuses(host, f"{OPERATOR}; ringkeeper shell create /ttl --ttl 1h; sh plan back", "RK2320")
+        host.run(f"{OPERATOR}; systemctl is-active ringkeeper; ringkeeper shell rm /ttl")
         refuses(host, "touch /var/zk/version-2/new; sh plan back", "Apache has run")
         write(host, "ringkeeper", 3)
 

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::{ExportOptions, check_export};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable;
 use ringkeeper_sys::{errln, outln};
@@ -105,6 +106,7 @@ fn check_before_stop(host: &Host) -> Outcome {
     if let Ok(config) = Config::inspect(&Request::file(host.zoo_cfg())) {
         host.check_directories(&config)?;
     }
+    check_export(&data_dirs(host), export_options(host))?;
     match host.record.unit.as_ref().filter(|it| it.ran_apache && !units::is_loaded(&it.name)) {
         Some(unit) => {
             Err(format!("Apache's unit {} is missing or masked: reinstall or unmask it first", unit.name).into())
@@ -143,6 +145,15 @@ fn restore_data_dir(host: &Host) -> Result<(), String> {
     }
 }
 
+fn data_dirs(host: &Host) -> DataDirs {
+    DataDirs::new(&host.args.data_dir, host.args.journal_dir())
+}
+
+/// Apache starts with its own zoo.cfg and flags, so ringkeeper's settings do not count.
+fn export_options(host: &Host) -> ExportOptions {
+    ExportOptions { apache_keeps_ttl_znodes: host.apache.config.znode.apache_keeps_ttl_znodes() }
+}
+
 fn export_dir(host: &Host) -> PathBuf {
     host.apache.data_dir.join("export.ringkeeper")
 }
@@ -165,11 +176,10 @@ fn export(host: &mut Host) -> Outcome<Quorum> {
         if target.exists() {
             fs::remove_dir_all(&target).map_err(at(&target))?;
         }
-        let directories = DataDirs::new(&host.args.data_dir, host.args.journal_dir());
-        outln!(
-            "{}",
-            ringkeeper_convert::export(&host.args.data_dir, &directories, &target, &mut |line| errln!("{line}"))?
-        );
+        let (directories, progress) = (data_dirs(host), &mut |line: &str| errln!("{line}"));
+        let report =
+            ringkeeper_convert::export(&host.args.data_dir, &directories, &target, export_options(host), progress)?;
+        outln!("{report}");
         let owner_reference = if apache_dirs[0].exists() { &apache_dirs[0] } else { &host.apache.data_dir };
         Ok(copy_epochs_and_owner(&target.join("version-2"), &ringkeeper_dirs[0], owner_reference)?)
     };

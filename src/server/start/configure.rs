@@ -489,7 +489,7 @@ fn base_settings(config: &Config, shard_count: u16) -> replica::Settings {
         ensemble: ensemble_settings(config),
         rules: Rules {
             auth: auth_rules(&config.auth),
-            extended_types: znode.extended_types_enabled,
+            extended_types: znode.keeps_ttl_znodes(),
             enforce_quota: config.auth.enforce_quota,
         },
         hash_secret: HashSecret::of(&RandomState::new()),

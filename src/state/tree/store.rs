@@ -312,6 +312,11 @@ impl Tree {
     pub fn removables(&self, from: u32) -> impl Iterator<Item = (u32, Node<'_>)> {
         self.containers_and_ttls.range(from..).map(|slot| (slot + 1, self.node_at(*slot)))
     }
+
+    /// The TTL znodes, in no particular order.
+    pub fn ttl_znodes(&self) -> impl Iterator<Item = Node<'_>> {
+        self.removables(0).map(|(_, node)| node).filter(|node| matches!(node.kind(), ZnodeKind::Ttl(_)))
+    }
 }
 
 /// Where the names of a znode's children start in their paths.
