@@ -15,7 +15,7 @@ use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Report, SurveyKind};
 use ringkeeper_state::tree::Quantity;
-use ringkeeper_wire::phrases::PLANNED_HANDOVER;
+use ringkeeper_wire::phrases::{PLANNED_HANDOVER, SET_ASIDE_ADVICE};
 use rustix::fs::Access;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -272,7 +272,20 @@ fn findings(observed: &Observations<'_>) -> Vec<Finding> {
         let advice = format!("{advice} More: `ringkeeper help {topic}`");
         Some(Finding { level: if has_failed { level } else { Level::Good }, title, detail, advice, topic })
     };
-    CHECKS.iter().filter_map(finding).chain(lost_log_lines(observed)).collect()
+    CHECKS.iter().filter_map(finding).chain(lost_log_lines(observed)).chain(set_aside(observed)).collect()
+}
+
+fn set_aside(observed: &Observations<'_>) -> Option<Finding> {
+    let all = observed.report.replica.host.set_aside.iter();
+    let each =
+        Vec::from_iter(all.map(|it| format!("{} ({} MiB)", it.places.join(" and "), it.bytes.div_ceil(1 << 20))));
+    (!each.is_empty()).then(|| Finding {
+        level: Level::Warning,
+        title: "Old data is set aside",
+        detail: each.join("; "),
+        advice: format!("{SET_ASIDE_ADVICE} More: `ringkeeper help RK2008`"),
+        topic: "RK2008",
+    })
 }
 
 /// Warns of log lines that were lost in the last ten minutes. A log on a full disk cannot report the loss itself.

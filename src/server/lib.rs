@@ -50,7 +50,7 @@ pub use disk::files::{DataDirs, Lock, LockError};
 pub use disk::identity::{IdentityError, Label};
 pub use disk::journal_file::JournalFile;
 pub use disk::journal_thread::ask_for_short_slices;
-pub use disk::set_aside::{REPLACED_KEPT, SetAside};
+pub use disk::set_aside::SetAside;
 pub use executor::backend::IoBackend;
 pub use executor::engine::Buffers;
 pub use executor::machines::{ReplicaMachine, ShardMachine};

@@ -244,6 +244,11 @@ impl Disk {
         self.open_snapshot.as_ref().map(|open_snapshot| open_snapshot.zxid)
     }
 
+    /// Whether a power failure could leave the snapshot that is being written under its final name.
+    pub fn is_renaming_snapshot(&self) -> bool {
+        self.open_snapshot.as_ref().is_some_and(|open_snapshot| open_snapshot.closing)
+    }
+
     /// The first journal segment named in the header of the snapshot that is being written, or 0 if there is none.
     pub fn open_snapshot_first_segment(&self) -> u64 {
         let head = self.open_snapshot.as_ref().and_then(|open_snapshot| read_head(&open_snapshot.bytes[..]).ok());

@@ -112,7 +112,8 @@ impl Rig {
                 DiskEffect::CheckSnapshot(_) => {}
                 DiskEffect::DeleteSegment(segment) => self.disk.delete_segment(segment),
                 DiskEffect::DeleteSnapshot(zxid) => self.disk.delete_snapshot(zxid),
-                DiskEffect::SetAsideHistory { .. } => {}
+                DiskEffect::LinkDamaged { .. } | DiskEffect::SetAsideHistory { .. } | DiskEffect::CancelReplacement => {
+                }
                 DiskEffect::SetAsideSegment(segment) => {
                     self.set_aside += 1;
                     self.disk.delete_segment(segment);

@@ -17,7 +17,7 @@ pub const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 /// Beside the snapshots of a standalone server.
 pub const SESSION_SECRET: &str = "session-secret";
 /// The name prefix of the directories in which `recover` keeps old files.
-const BEFORE_RECOVERY: &str = "before-recovery.";
+pub const BEFORE_RECOVERY: &str = "before-recovery.";
 
 /// The kinds of data in one directory, ours or Apache's. All other files say nothing about which directory it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

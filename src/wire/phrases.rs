@@ -32,5 +32,12 @@ pub const LOGIN_PROBLEM: &str = "Login problem: ";
 /// A line of `srvr`. Anybody may see it, so it has no details.
 pub const NOT_IN_FORCE: &str = "Configuration problem: the files on disk are not in force";
 
+/// Begins a line of `srvr` with the names of the data that is set aside. Anybody may see it, so it has no paths.
+pub const SET_ASIDE: &str = "Set aside: ";
+
+/// What the health page and `ringkeeper status` advise about data that is set aside.
+pub const SET_ASIDE_ADVICE: &str = "It may hold the only copy of a write, so the server never deletes it. If you no longer need it, \
+    run `ringkeeper purge --set-aside ZOO_CFG` on that host.";
+
 /// Begins the line of `srvr` with the mode and the fingerprint of the access rules.
 pub const ACCESS_RULES: &str = "Access rules: ";

@@ -162,6 +162,10 @@ def set_aside(member: Member) -> None:
     (member.data / "ringkeeper/journal.0000000000000000.damaged").write_bytes(PADDING)
 
 
+def is_all_set_aside_there(member: Member) -> bool:
+    return len(files(member, "replaced.*/snapshot.*")) == 3 and len(files(member, "*.damaged")) == 1
+
+
 def test_own_files():
     """Four times the disk goes through a server with default settings."""
     with small(1) as cluster:
@@ -170,8 +174,7 @@ def test_own_files():
         writer.write(server, 1300)
         log = server.words
         expect(0 < log.find("RK2110") < log.find("RK2111") and gauge(server, "purges") > 0, "it warns, purges, and says so")
-        gone = [line.split("ringkeeper/")[1].split()[0][-8:] for line in log.splitlines() if "RK2113" in line]
-        expect(gone == ["00000001", "00000002", "00000003", ".damaged"], f"what is set aside goes in its order: {gone}")
+        expect(is_all_set_aside_there(server), "low space deletes nothing that is set aside")
         server.kill()
         server.launch()
         writer.check(server)
@@ -392,12 +395,11 @@ def test_purging_is_forbidden():
         writer.until_full(server)
         mount(server.data, "remount,size=24m", RuntimeError)
         writer.check(server)
-        set_aside(server)
         writer.until_full(server)
         reload(server, "autopurge.purgeInterval=1\n")
         writer.check(server)
         wait_for("the warning ends", lambda: gauge(server, "low") == 0, 10)
-        expect([it.name[-1] for it in files(server, "replaced.*")] == ["2", "3"], "the regular purge leaves two histories")
+        expect(is_all_set_aside_there(server), "the regular purge deletes nothing that is set aside")
 
 
 def test_purge_by_hand():
@@ -428,7 +430,7 @@ def test_purge_by_hand():
         manual.compare(removal, printed := run(0, *cleanup, "-n", "3"))
         expect(f"Removing file: {before[0]}" in printed, "it names the files")
         expect(files(server, "snapshot.*") == before[-4:], "a damaged snapshot does not count")
-        expect(len(files(server, "replaced.*")) == 2 and files(server, "*.damaged"), "what is set aside is bounded")
+        expect(is_all_set_aside_there(server) and "Keeping" in printed, "what is set aside stays, and is named")
         hidden = files(server, "journal.????????????????")[-1]
         hidden.rename(server.data / "hidden")
         expect("cannot be read" in run(1, *purge, "-n", "1") and len(files(server, "snapshot.*")) == 4, "unreadable data stay")

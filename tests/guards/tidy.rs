@@ -295,10 +295,9 @@ const SYNCS: &[(&str, &str)] = &[
     ("server/disk/progress.rs", "sync_data("),
     // It is read back from the disk before it gets its name.
     ("server/disk/packer.rs", "sync_all("),
-    // Names that a crash may take back: forceSync=no, the audit log's rotation, `*.damaged`.
+    // Names that a crash may take back: forceSync=no, and the audit log's rotation.
     ("server/disk/new_segment.rs", "fs::rename("),
     ("server/disk/audit_log.rs", "fs::rename("),
-    ("server/disk/background.rs", "fs::rename("),
 ];
 
 #[test]

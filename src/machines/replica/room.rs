@@ -12,10 +12,8 @@ pub struct Volume {
     pub free: u64,
     /// How many more files can be made: a file system may run out of inodes first.
     pub free_files: u64,
-    /// The bytes of this server's files, those that are set aside included.
+    /// The bytes of this server's files. Data that is set aside does not count, because the server cannot free it.
     pub own: u64,
-    /// The volume has replaced or damaged files that were set aside, and can be deleted.
-    pub has_set_aside: bool,
 }
 
 /// The file systems of `dataDir` and of `dataLogDir`, by [`DATA`] and [`JOURNAL`].
@@ -34,10 +32,6 @@ pub const JOURNAL: usize = 1;
 /// operations. The answer is [`RoomNews::Measured`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RoomOrder {
-    /// Delete the oldest set-aside files on these volumes.
-    pub discards_on: [bool; 2],
-    /// Delete all but the newest few copies of replaced data.
-    pub bounds_replaced: bool,
     /// Delete the files from before a synchronization, which only the history needs.
     pub drops_earlier: bool,
 }
@@ -178,7 +172,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn volume(free: u64, own: u64) -> Volume {
-        Volume { free: free * MIB, free_files: 1_000, own: own * MIB, has_set_aside: false }
+        Volume { free: free * MIB, free_files: 1_000, own: own * MIB }
     }
 
     fn shared(free: u64, own: u64) -> Room {

@@ -37,7 +37,10 @@ impl MemoryDisk {
                 _ = self.segments.remove(segment)
             }
             DiskEffect::DeleteSnapshot(zxid) | DiskEffect::SetAsideSnapshot(zxid) => _ = self.snapshots.remove(zxid),
-            DiskEffect::CheckSnapshot(_) | DiskEffect::SetAsideHistory { .. } => {}
+            DiskEffect::CheckSnapshot(_)
+            | DiskEffect::LinkDamaged { .. }
+            | DiskEffect::SetAsideHistory { .. }
+            | DiskEffect::CancelReplacement => {}
         }
     }
 }

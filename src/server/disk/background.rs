@@ -21,7 +21,7 @@ use super::files::DataDirs;
 use super::new_segment::NewSegment;
 use super::packer::lock_segment_names;
 use super::room::{SpaceMeter, is_out_of_space};
-use super::set_aside::set_history_aside;
+use super::set_aside::{SetAside, rename_damaged};
 use super::spare::SpareSegment;
 use super::write_throttle::JournalActivity;
 use crate::executor::helper::News;
@@ -29,7 +29,7 @@ use crate::executor::wake::Wake;
 
 pub enum BackgroundTask {
     Effect(DiskEffect),
-    /// Deletes the set-aside data that the order names, and measures the disk space.
+    /// Deletes the files that the order names, and measures the disk space.
     Measure(RoomOrder),
     /// Preserves the old files for `ringkeeper history`, before a synchronization replaces the journal.
     PreserveHistory(Succession),
@@ -56,6 +56,7 @@ pub fn add(
             results,
             space_reports,
             snapshot: None,
+            old_data: None,
         };
         while let Some(task) = context.idle(tasks.recv()).await {
             match task {
@@ -84,6 +85,15 @@ struct Worker {
     /// The snapshot that is being written. `None` after a failure, which the replica has been told.
     /// Chunks that were already queued for a failed snapshot are ignored.
     snapshot: Option<(Zxid, NewFile)>,
+    /// Set from `SetAsideHistory` until the replacement is complete or cancelled.
+    old_data: Option<OldData>,
+}
+
+/// The data that the next snapshot replaces.
+enum OldData {
+    /// It is not set aside yet. Its segments are those below this one.
+    Unsaved(SegmentId),
+    Saved(SetAside),
 }
 
 impl Worker {
@@ -110,15 +120,26 @@ impl Worker {
             DiskEffect::SetAsideSegment(id) => {
                 self.with_names_locked(move |dirs| set_aside(dirs.segment_path(id))).await
             }
-            DiskEffect::SetAsideHistory { below } => {
-                self.with_names_locked(move |dirs| set_history_aside(dirs, below)).await
+            DiskEffect::SetAsideHistory { below } => self.old_data = Some(OldData::Unsaved(below)),
+            DiskEffect::LinkDamaged { below } => {
+                if let Err(error) = self.with_names_locked(move |dirs| dirs.link_damaged(below)).await {
+                    tracing::info!(%error, "cannot link the damaged files; they are renamed after the repair");
+                }
+            }
+            DiskEffect::CancelReplacement => {
+                if let Some(OldData::Saved(copy)) = self.old_data.take() {
+                    self.context.unblock(move || copy.withdraw()).await
+                }
             }
             DiskEffect::SetAsideSnapshot(zxid) => {
                 self.with_names_locked(move |dirs| set_aside(dirs.snapshot_path(zxid))).await
             }
             DiskEffect::SnapshotOpen { zxid } => {
                 self.discard_snapshot().await;
-                let opened = NewFile::create(&self.context, self.settings.dirs.snapshot_path(zxid)).await;
+                let opened = match self.save_old_data().await {
+                    Ok(()) => NewFile::create(&self.context, self.settings.dirs.snapshot_path(zxid)).await,
+                    Err(error) => Err(error),
+                };
                 self.snapshot = self.report(zxid, opened, DiskNews::SnapshotReady).map(|file| (zxid, file));
             }
             DiskEffect::SnapshotChunk { bytes } => {
@@ -141,10 +162,28 @@ impl Worker {
                     // kind, so that `report` does not treat it as a full disk that left no snapshot.
                     draft.finish().map_err(|it| if inode(&path) == inode_before { it } else { io::Error::other(it) })
                 });
-                self.report(zxid, finished.await, DiskNews::SnapshotWritten(zxid));
+                if self.report(zxid, finished.await, DiskNews::SnapshotWritten(zxid)).is_some()
+                    && let Some(OldData::Saved(copy)) = self.old_data.take()
+                {
+                    let folder = self.settings.dirs.snapshot_folder().join(copy.name);
+                    tracing::warn!(
+                        code = "RK2008",
+                        folder = %folder.display(),
+                        "the data was replaced; the old data stays set aside until `ringkeeper purge --set-aside`"
+                    );
+                }
             }
             DiskEffect::SnapshotAbort { .. } => self.discard_snapshot().await,
         }
+    }
+
+    /// Sets the old data aside, if the snapshot that is to be written replaces it. If this fails, so does the snapshot.
+    async fn save_old_data(&mut self) -> io::Result<()> {
+        if let Some(OldData::Unsaved(below)) = self.old_data {
+            let copy = self.with_names_locked(move |dirs| dirs.set_history_aside(below)).await?;
+            self.old_data = Some(OldData::Saved(copy));
+        }
+        Ok(())
     }
 
     /// Makes a blocking call under the lock that keeps the packer from renaming segments.
@@ -236,12 +275,12 @@ fn delete(path: PathBuf) {
 
 fn set_aside(path: PathBuf) {
     let file = path.display();
-    match std::fs::rename(&path, DataDirs::set_aside(&path)) {
+    match rename_damaged(&path) {
         Ok(()) => {
             tracing::warn!(
                 code = "RK2108",
                 %file,
-                "a damaged file was set aside as *.damaged; check the disk, then delete the file"
+                "a damaged file was set aside as *.damaged; check the disk, then run `ringkeeper purge --set-aside`"
             )
         }
         Err(error) => tracing::warn!(code = "RK2106", %file, %error, "cannot rename a damaged file; check the disk"),

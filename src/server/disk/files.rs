@@ -150,12 +150,6 @@ impl DataDirs {
         durable::temporary(path)
     }
 
-    /// The name of a damaged file. No start reads it.
-    pub fn set_aside(path: &Path) -> PathBuf {
-        let name = path.file_name().expect("a data file has a name").to_string_lossy();
-        path.with_file_name(format!("{name}.damaged"))
-    }
-
     /// Snapshots on disk, newest first.
     pub fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         let mut found = numbered(&self.snapshots, SNAPSHOT_PREFIX)?;

@@ -9,7 +9,7 @@
 //! | `journal_thread.rs`, `journal_file.rs` | `journal` | one synced write at a time |
 //! | `bulk.rs`, `bulk_file.rs`, `idle.rs` | `disk` | the glommio executor of the tasks, their files, and its sleep |
 //! | `background.rs`, `new_segment.rs` | task `disk-chores` | new segments, snapshots, deletions |
-//! | `room.rs`, `set_aside.rs` | task `disk-chores` | measures free space; keeps replaced data while space allows |
+//! | `room.rs`, `set_aside.rs` | task `disk-chores` | measures free space; keeps replaced and damaged data |
 //! | `snapshot_check.rs` | task `snapshot-check` | reads a new snapshot back |
 //! | `packer.rs`, `segment_file.rs` | task `journal-packer` | packs closed segments; reads and unpacks them |
 //! | `spare.rs` | | keeps the file that packing frees for the next segment |

@@ -1,4 +1,4 @@
-//! Measures used and free disk space ([`Room`]), and deletes data that was set aside when the replica asks for that.
+//! Measures used and free disk space ([`Room`]), and deletes the history's earlier files when the replica asks for that.
 //! `replica/core/space/` makes the decisions.
 
 use std::collections::BTreeSet;
@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use std::{fs, io};
 
 use ringkeeper_machines::replica::room::{Room, RoomOrder, Volume};
+use ringkeeper_sys::layout::is_same_directory;
 
 use super::files::DataDirs;
-use super::set_aside::{REPLACED_KEPT, SetAside};
+use super::set_aside::SetAside;
 
 /// The pause before retrying a write that failed for lack of space.
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -30,13 +31,11 @@ pub struct SpaceMeter {
     dirs: DataDirs,
     /// The cached sizes of the server's files, and when they were measured. Free space is not cached.
     cached_usage: Option<(Room, Instant)>,
-    /// Paths that are set aside and cannot be deleted.
-    undeletable: BTreeSet<PathBuf>,
 }
 
 impl SpaceMeter {
     pub fn new(dirs: DataDirs) -> SpaceMeter {
-        SpaceMeter { dirs, cached_usage: None, undeletable: BTreeSet::new() }
+        SpaceMeter { dirs, cached_usage: None }
     }
 
     pub fn on_files_changed(&mut self) {
@@ -45,8 +44,8 @@ impl SpaceMeter {
 
     /// Deletes the data that `order` names, then measures the space. Blocks.
     pub fn carry_out(&mut self, order: RoomOrder) -> Room {
-        if order != RoomOrder::default() {
-            self.discard(order);
+        if order.drops_earlier {
+            self.drop_earlier_files();
             self.on_files_changed();
         }
         let cached_usage = self.cached_usage.filter(|(_, at)| at.elapsed() < LISTING_AGE_MAX);
@@ -66,57 +65,36 @@ impl SpaceMeter {
         [self.dirs.snapshot_folder(), self.dirs.journal_folder()]
     }
 
-    fn set_aside(&self) -> Vec<SetAside> {
-        let mut candidates = SetAside::list(&self.dirs);
-        candidates.retain(|it| !it.paths.iter().any(|path| self.undeletable.contains(path)));
-        candidates
-    }
-
     /// Adds up the server's own files on the snapshot volume (index 0) and the journal volume (index 1). The caller
     /// fills in the free space.
     fn measure_usage(&self) -> Room {
-        let (folders, set_aside) = (self.folders(), self.set_aside());
+        let folders = self.folders();
+        let set_aside = Vec::from_iter(SetAside::list(&self.dirs).into_iter().flat_map(|it| it.paths));
         let is_shared = device(folders[0]) == device(folders[1]);
         let mut seen_inodes = BTreeSet::new();
-        let sizes = [bytes_below(folders[0], &mut seen_inodes), {
-            if folders[0] == folders[1] { 0 } else { bytes_below(folders[1], &mut seen_inodes) }
+        let sizes = [bytes_below(folders[0], &set_aside, &mut seen_inodes), {
+            let is_same = is_same_directory(folders[0], folders[1]);
+            if is_same { 0 } else { bytes_below(folders[1], &set_aside, &mut seen_inodes) }
         }];
         let volumes = [0, 1].map(|at| Volume {
             free: 0,
             free_files: 0,
             own: if is_shared { sizes[0] + sizes[1] } else { sizes[at] },
-            has_set_aside: set_aside.iter().any(|it| is_shared || it.lies_in(folders[at])),
         });
         Room { volumes, is_shared }
     }
 
-    /// Deletes what `order` asks for:
-    ///
-    /// - `bounds_replaced`: the oldest copies of replaced data, so that `REPLACED_KEPT` remain. They come first in the
-    ///   list.
-    /// - `drops_earlier`: the files from before a synchronization, which only the znode history needs.
-    /// - `discards_on` has a flag for each volume that needs space. One set-aside item on such a volume is deleted.
-    fn discard(&mut self, order: RoomOrder) {
-        let (mut candidates, mut to_delete) = (self.set_aside(), Vec::new());
-        if order.bounds_replaced {
-            let excess_count = candidates.iter().filter(|it| it.is_replaced).count().saturating_sub(REPLACED_KEPT);
-            to_delete.extend(candidates.drain(..excess_count).map(|it| (it, "only the newest replaced data is kept")));
-        }
-        if order.drops_earlier {
-            let paths = self.dirs.history_files().earlier_folders();
-            to_delete.push((SetAside { paths, is_replaced: false }, "the disk is nearly full"));
-        }
-        let frees_needed_space =
-            |it: &SetAside| self.folders().iter().zip(order.discards_on).any(|(at, on)| on && it.lies_in(at));
-        to_delete.extend(candidates.into_iter().find(frees_needed_space).map(|it| (it, "the disk is low on space")));
-        for (path, why) in to_delete.iter().flat_map(|(it, why)| it.paths.iter().map(move |path| (path, why))) {
+    /// Deletes the files from before a synchronization, which only the znode history needs.
+    fn drop_earlier_files(&self) {
+        for path in self.dirs.history_files().earlier_folders() {
             let file = path.display();
-            match SetAside::remove(path) {
-                Ok(()) => tracing::warn!(code = "RK2113", %file, "data that was set aside is deleted: {why}"),
-                Err(error) => {
-                    tracing::warn!(code = "RK2106", %file, %error, "cannot delete data that was set aside");
-                    self.undeletable.insert(path.clone());
-                }
+            match SetAside::remove(&path) {
+                Ok(()) => tracing::warn!(
+                    code = "RK2113",
+                    %file,
+                    "the disk is nearly full: the history from before a synchronization is deleted"
+                ),
+                Err(error) => tracing::warn!(code = "RK2106", %file, %error, "cannot delete old files of the history"),
             }
         }
     }
@@ -126,13 +104,20 @@ fn device(folder: &Path) -> Option<u64> {
     fs::metadata(folder).ok().map(|metadata| metadata.dev())
 }
 
-/// The size of the files below a directory. `seen_inodes`: the files with several hard links that have been seen.
-fn bytes_below(folder: &Path, seen_inodes: &mut BTreeSet<(u64, u64)>) -> u64 {
-    let Ok(entries) = fs::read_dir(folder) else { return 0 };
-    let bytes = |entry: fs::DirEntry| match entry.metadata() {
-        Ok(metadata) if metadata.is_dir() => bytes_below(&entry.path(), seen_inodes),
-        Ok(metadata) if metadata.nlink() == 1 || seen_inodes.insert((metadata.dev(), metadata.ino())) => metadata.len(),
-        _ => 0,
+/// The size of a file, or of the files below a directory, without the paths in `skipped`. `seen_inodes`: the files with
+/// several hard links that have been seen.
+pub(super) fn bytes_below(path: &Path, skipped: &[PathBuf], seen_inodes: &mut BTreeSet<(u64, u64)>) -> u64 {
+    let mut file_bytes = |metadata: fs::Metadata| {
+        let is_new = metadata.nlink() == 1 || seen_inodes.insert((metadata.dev(), metadata.ino()));
+        if is_new { metadata.len() } else { 0 }
     };
-    entries.flatten().map(bytes).sum()
+    let Ok(entries) = fs::read_dir(path) else { return path.symlink_metadata().map_or(0, file_bytes) };
+    let (mut bytes, mut folders) = (0, Vec::new());
+    for entry in entries.flatten().filter(|entry| !skipped.contains(&entry.path())) {
+        match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+            metadata => bytes += metadata.map_or(0, &mut file_bytes),
+        }
+    }
+    bytes + folders.iter().map(|folder| bytes_below(folder, skipped, seen_inodes)).sum::<u64>()
 }

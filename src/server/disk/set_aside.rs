@@ -1,93 +1,252 @@
-//! Keeps damaged files and replaced data for the operator while disk space allows. The server never loads this data.
+//! Keeps data that may be the only copy of a write. The server never loads this data, and never deletes it. Only
+//! `ringkeeper purge --set-aside` does.
 //!
-//! Before a server's data is replaced as a whole, its snapshots and segments are hard-linked into
-//! `ringkeeper/replaced.<16 hex>`. That directory has the layout of a data directory. The links use extra space only
-//! after the server has deleted the originals. Each such set of files is a *replaced history*.
+//! | name | holds |
+//! |---|---|
+//! | `ringkeeper/replaced.<16 hex>/` | the snapshots and segments of a *replaced history*, laid out as a data directory |
+//! | `ringkeeper/<name>.damaged` | a file of data that a start could not read |
+//! | `before-recovery.<epoch>/` | the data from before `ringkeeper recover` |
+//!
+//! A file is hard-linked to its new name before anything can delete or overwrite it. A name is never used twice.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
+use ringkeeper_machines::replica::Inventory;
 use ringkeeper_state::journal::SegmentId;
-use ringkeeper_sys::durable::{create_durably, sync_directory};
-use ringkeeper_sys::layout::{OURS, is_same_directory};
+use ringkeeper_state::mail::SetAsideData;
+use ringkeeper_sys::durable::{self, Draft, create_durably, sync_directory};
+use ringkeeper_sys::layout::{BEFORE_RECOVERY, OURS, is_same_file};
 
-use super::advice::error_with_advice;
 use super::files::DataDirs;
+use super::room::bytes_below;
 
-/// How many replaced histories a regular purge leaves.
-pub const REPLACED_KEPT: usize = 2;
+const REPLACED: &str = "replaced.";
+const DAMAGED: &str = "damaged";
 
-/// Files that are deleted together: a damaged file, or the directories of one replaced history.
+/// Paths that belong together: the directories of one name in `dataDir` and `dataLogDir`, or all damaged files.
+#[derive(Debug)]
 pub struct SetAside {
+    /// The name of the directories, or `*.damaged`.
+    pub name: String,
     pub paths: Vec<PathBuf>,
-    pub is_replaced: bool,
 }
 
 impl SetAside {
-    /// Lists the data in the order of deletion: replaced histories, then damaged files, each oldest first.
+    /// Lists all data that is set aside, by name.
     pub fn list(dirs: &DataDirs) -> Vec<SetAside> {
-        let (mut replaced, mut damaged) = (BTreeMap::<u64, Vec<PathBuf>>::new(), Vec::new());
-        for entry in dirs.folders().flat_map(fs::read_dir).flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
-            let digits = name.strip_prefix("replaced.").filter(|digits| digits.len() == 16);
-            if let Some(number) = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) {
-                replaced.entry(number).or_default().push(entry.path());
-            } else if name.ends_with(".damaged") {
-                damaged.push((entry.metadata().and_then(|metadata| metadata.modified()).ok(), entry.path()));
+        let entries = |folder: &Path| fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        let name_of = |path: &Path| path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let mut found = BTreeMap::<String, Vec<PathBuf>>::new();
+        for folder in dirs.folders() {
+            for path in entries(folder) {
+                if replaced_number(&name_of(&path)).is_some() {
+                    found.entry(name_of(&path)).or_default().push(path);
+                } else if path.extension() == Some(DAMAGED.as_ref()) {
+                    found.entry(format!("*.{DAMAGED}")).or_default().push(path);
+                }
+            }
+            for path in folder.parent().into_iter().flat_map(entries) {
+                if name_of(&path).starts_with(BEFORE_RECOVERY) && path.is_dir() {
+                    found.entry(name_of(&path)).or_default().push(path);
+                }
             }
         }
-        damaged.sort();
-        let replaced = replaced.into_values().map(|paths| SetAside { paths, is_replaced: true });
-        replaced
-            .chain(damaged.into_iter().map(|(_, path)| SetAside { paths: vec![path], is_replaced: false }))
-            .collect()
+        found.into_iter().map(|(name, paths)| SetAside { name, paths }).collect()
     }
 
-    pub fn lies_in(&self, folder: &Path) -> bool {
-        self.paths.iter().any(|path| path.parent().is_some_and(|parent| is_same_directory(parent, folder)))
+    /// Describes the data for the operator. Reads directories.
+    pub fn describe(self) -> SetAsideData {
+        let mut seen_inodes = BTreeSet::new();
+        let bytes = self.paths.iter().map(|path| bytes_below(path, &[], &mut seen_inodes)).sum();
+        let mut places =
+            Vec::from_iter(self.paths.iter().map(|path| path.with_file_name(&self.name).display().to_string()));
+        places.dedup();
+        SetAsideData { name: self.name, places, bytes }
     }
 
-    /// Deletes one of [`SetAside::paths`]. A link is not followed.
+    /// Deletes a file or a directory. A link is not followed.
     pub fn remove(path: &Path) -> io::Result<()> {
         if fs::symlink_metadata(path)?.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
     }
-}
 
-/// Links all snapshots, and the segments before `below`, into a `replaced.*` directory. Blocks. A failure is only
-/// logged, because a server must be able to repair itself on a full disk.
-pub fn set_history_aside(dirs: &DataDirs, below: SegmentId) {
-    let name = format!("replaced.{:016x}", below.0);
-    let folder = dirs.snapshot_folder().join(&name);
-    match link_all(dirs, &name, below) {
-        Ok(()) => tracing::warn!(
-            code = "RK2008",
-            folder = %folder.display(),
-            "the data was replaced; the old data is set aside while there is free space"
-        ),
-        Err(error) => {
-            let error = error_with_advice(&folder, &error);
-            tracing::warn!(code = "RK2106", folder = %folder.display(), error, "cannot set the replaced data aside");
+    /// Deletes a replaced history whose replacement has not taken place, so that the server still has the same files.
+    pub(super) fn withdraw(self) {
+        for path in self.paths.iter().filter(|path| path.exists()) {
+            let folder = path.display();
+            match SetAside::remove(path) {
+                Ok(()) => tracing::info!(%folder, "the data was not replaced, so its second copy is removed"),
+                Err(error) => {
+                    tracing::warn!(code = "RK2106", %folder, %error, "cannot remove a second copy of the data")
+                }
+            }
         }
     }
+
+    /// Whether this is a replaced history that holds nothing but hard links to `files`.
+    fn has_only_links_to(&self, files: &[PathBuf]) -> bool {
+        let is_link = |link: &Path| files.iter().any(|it| it.file_name() == link.file_name() && are_one_file(it, link));
+        let all_entries = |folder: &Path, holds: &dyn Fn(&Path) -> bool| {
+            fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|it| it.is_ok_and(|it| holds(&it.path()))))
+        };
+        let has_only_links = |inner: &Path| inner.ends_with(OURS) && all_entries(inner, &is_link);
+        self.name.starts_with(REPLACED) && self.paths.iter().all(|path| all_entries(path, &has_only_links))
+    }
 }
 
-fn link_all(dirs: &DataDirs, name: &str, below: SegmentId) -> io::Result<()> {
-    let snapshots = dirs.snapshots()?.into_iter().map(|zxid| dirs.snapshot_path(zxid));
-    let segments = dirs.segments()?.into_iter().filter(|id| *id < below).map(|id| dirs.segment_path(id));
-    let (snapshots, segments): (Vec<PathBuf>, Vec<PathBuf>) = (snapshots.collect(), segments.collect());
-    for (folder, files) in [(dirs.snapshot_folder(), snapshots), (dirs.journal_folder(), segments)] {
-        let aside = folder.join(name).join(OURS);
-        create_durably(&aside)?;
-        files.iter().try_for_each(|file| link(file, &aside.join(file.file_name().unwrap_or_default())))?;
-        sync_directory(&aside)?;
+fn replaced_number(name: &str) -> Option<u64> {
+    u64::from_str_radix(name.strip_prefix(REPLACED).filter(|digits| digits.len() == 16)?, 16).ok()
+}
+
+fn are_one_file(one: &Path, other: &Path) -> bool {
+    matches!((one.symlink_metadata(), other.symlink_metadata()), (Ok(one), Ok(other)) if is_same_file(&one, &other))
+}
+
+impl DataDirs {
+    /// Links all snapshots, and the segments before `below`, into a new `replaced.*` directory. An error leaves no
+    /// directory, and the data must then not be replaced.
+    pub(super) fn set_history_aside(&self, below: SegmentId) -> io::Result<SetAside> {
+        // Segment numbers start again on an emptied disk, so `below` alone could name an existing directory.
+        let after_existing =
+            SetAside::list(self).into_iter().filter_map(|it| replaced_number(&it.name)?.checked_add(1));
+        let name = format!("{REPLACED}{:016x}", after_existing.fold(below.0, u64::max));
+        let copy = SetAside { paths: self.folders().map(|folder| folder.join(&name)).collect(), name };
+        if copy.paths.iter().any(|path| path.symlink_metadata().is_ok()) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let link_all = || {
+            copy.paths.iter().try_for_each(|path| create_durably(&path.join(OURS)))?;
+            for file in self.data_files(below)? {
+                link(&file, &file.with_file_name(&copy.name).join(OURS).join(file.file_name().unwrap_or_default()))?;
+            }
+            copy.paths.iter().try_for_each(|path| sync_directory(&path.join(OURS)))
+        };
+        match link_all() {
+            Ok(()) => Ok(copy),
+            Err(error) => {
+                copy.withdraw();
+                Err(error)
+            }
+        }
     }
-    Ok(())
+
+    /// Gives all snapshots, and the segments before `below`, their `*.damaged` names already. Otherwise a crash right
+    /// after the repair would leave them as old files, which the next start deletes.
+    pub(super) fn link_damaged(&self, below: SegmentId) -> io::Result<()> {
+        for file in self.data_files(below)? {
+            let name = damaged_name(&file);
+            if !are_one_file(&file, &name) {
+                fs::hard_link(&file, name)?;
+            }
+        }
+        self.folders().try_for_each(sync_directory)
+    }
+
+    /// Removes the directories of replacements that a crash has prevented. Call it only when the data has just been
+    /// loaded without damage. Such a directory holds nothing but hard links to that data.
+    pub(crate) fn withdraw_unused_copies(&self) {
+        let copies = SetAside::list(self);
+        let Some(Ok(inventory)) = (!copies.is_empty()).then(|| Inventory::take(self)) else { return };
+        let snapshots = inventory.snapshots.iter().map(|zxid| self.snapshot_path(*zxid));
+        let segments = inventory.segments.iter().filter(|id| **id >= inventory.floor).map(|id| self.segment_path(*id));
+        let loaded = Vec::from_iter(snapshots.chain(segments));
+        copies.into_iter().filter(|it| it.has_only_links_to(&loaded)).for_each(SetAside::withdraw);
+    }
+
+    /// The segments before `below`, and all snapshots.
+    fn data_files(&self, below: SegmentId) -> io::Result<Vec<PathBuf>> {
+        let segments = self.segments()?.into_iter().filter(|id| *id < below).map(|id| self.segment_path(id));
+        Ok(segments.chain(self.snapshots()?.into_iter().map(|zxid| self.snapshot_path(zxid))).collect())
+    }
 }
 
 fn link(file: &Path, to: &Path) -> io::Result<()> {
-    // An abandoned attempt may have left this name.
-    let _ = fs::remove_file(to);
     // Some file systems have no hard links.
-    fs::hard_link(file, to).or_else(|_| fs::copy(file, to).map(drop))
+    fs::hard_link(file, to).or_else(|_| {
+        let draft = Draft::create(to)?;
+        io::copy(&mut File::open(file)?, &mut draft.file())?;
+        draft.finish()
+    })
+}
+
+/// `<name>.damaged`, or `<name>.2.damaged` and so on if another file has that name.
+fn damaged_name(file: &Path) -> PathBuf {
+    let numbered = (2..u64::MAX).map(|number| format!("{number}.{DAMAGED}"));
+    let mut names = [DAMAGED.to_owned()].into_iter().chain(numbered).map(|suffix| file.with_added_extension(suffix));
+    names.find(|name| name.symlink_metadata().is_err() || are_one_file(file, name)).expect("a name is free")
+}
+
+/// Leaves a damaged file only its `*.damaged` name.
+pub(super) fn rename_damaged(file: &Path) -> io::Result<()> {
+    let name = damaged_name(file);
+    if are_one_file(file, &name) { durable::remove(file) } else { durable::rename(file, &name) }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringkeeper_wire::base::Zxid;
+
+    use super::*;
+
+    fn with_data(root: &Path, content: &str) -> DataDirs {
+        let dirs = DataDirs::new(&root.join("data"), &root.join("log"));
+        drop(dirs.lock().unwrap());
+        fs::write(dirs.snapshot_path(Zxid(7)), content).unwrap();
+        fs::write(dirs.segment_path(SegmentId(1)), content).unwrap();
+        dirs
+    }
+
+    fn names(dirs: &DataDirs) -> Vec<String> {
+        SetAside::list(dirs).into_iter().map(|it| it.name).collect()
+    }
+
+    /// Sets the data aside, and deletes it as a replacement does.
+    fn replace(dirs: &DataDirs) -> SetAside {
+        let copy = dirs.set_history_aside(SegmentId(2)).unwrap();
+        dirs.data_files(SegmentId(2)).unwrap().iter().for_each(|file| fs::remove_file(file).unwrap());
+        copy
+    }
+
+    #[test]
+    fn the_same_file_names_do_not_overwrite_an_earlier_directory() {
+        let temp = tempfile::tempdir().unwrap();
+        for (copy, content) in ["first", "second"].map(|it| (replace(&with_data(temp.path(), it)), it)) {
+            let aside = DataDirs::new(&copy.paths[0], &copy.paths[1]);
+            for file in [aside.snapshot_path(Zxid(7)), aside.segment_path(SegmentId(1))] {
+                assert_eq!(fs::read_to_string(file).unwrap(), content);
+            }
+        }
+    }
+
+    #[test]
+    fn a_damaged_file_does_not_overwrite_an_earlier_one() {
+        let temp = tempfile::tempdir().unwrap();
+        for (content, attempts) in [("first", 2), ("second", 1), ("third", 0)] {
+            let dirs = with_data(temp.path(), content);
+            (0..attempts).for_each(|_| dirs.link_damaged(SegmentId(2)).unwrap());
+            dirs.data_files(SegmentId(2)).unwrap().iter().for_each(|file| rename_damaged(file).unwrap());
+            assert_eq!(dirs.data_files(SegmentId(2)).unwrap(), [] as [PathBuf; 0]);
+        }
+        let damaged = SetAside::list(&with_data(temp.path(), "intact")).remove(0);
+        let mut contents = Vec::from_iter(damaged.paths.iter().map(|file| fs::read_to_string(file).unwrap()));
+        contents.sort();
+        assert_eq!(contents, ["first", "first", "second", "second", "third", "third"]);
+        assert_eq!(damaged.describe().places.len(), 2);
+    }
+
+    #[test]
+    fn a_start_removes_only_a_directory_of_links_to_its_own_data() {
+        let temp = tempfile::tempdir().unwrap();
+        replace(&with_data(temp.path(), "same bytes"));
+        let dirs = with_data(temp.path(), "same bytes");
+        let noted = dirs.set_history_aside(SegmentId(5)).unwrap();
+        fs::write(noted.paths[1].join("note"), "by the operator").unwrap();
+        let kept = names(&dirs);
+        dirs.set_history_aside(SegmentId(9)).unwrap();
+        assert_eq!((kept.len(), names(&dirs).len()), (2, 3));
+        dirs.withdraw_unused_copies();
+        assert_eq!(names(&dirs), kept);
+    }
 }

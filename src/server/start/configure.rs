@@ -323,6 +323,9 @@ fn boot(
     };
     let mut booted = replica::boot_with(&media, &settings, random::seed(), now).map_err(|error| error.to_string())?;
     identity::adopt(dirs, label, &mut booted)?;
+    if booted.damaged.is_none() {
+        dirs.withdraw_unused_copies();
+    }
     booted.replica.on_started(&media.times(now.mono, booted.replayed));
     // Give the replica the free disk space, so that its first segment fits.
     booted.replica.begin_with_room(

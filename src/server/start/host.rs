@@ -14,7 +14,7 @@ use std::{fs, io, thread};
 
 use ringkeeper_config::memory::{available, meminfo};
 use ringkeeper_config::{Config, LIVE_KEYS, Machine};
-use ringkeeper_state::mail::HostFacts;
+use ringkeeper_state::mail::{HostFacts, SetAsideData};
 use ringkeeper_wire::base::Zxid;
 use rustix::process::{Resource, getrlimit, getuid};
 
@@ -23,6 +23,7 @@ use super::ensemble::ensemble_settings;
 use crate::clients::accept::TlsMode;
 use crate::disk::files::DataDirs;
 use crate::disk::read_throttle::ReadThrottle;
+use crate::disk::set_aside::SetAside;
 use crate::executor::backend::IoBackend;
 
 /// How often the sizes and counts are measured.
@@ -149,10 +150,16 @@ impl Host {
             log_dir_free_bytes: free_bytes(&self.journal),
             open_file_descriptor_count: open_descriptors(),
             max_file_descriptor_count: max_descriptors(),
+            set_aside: self.set_aside(),
             gauges: self.gauges.iter().map(|gauge| gauge()).collect(),
             version: VERSION.to_owned(),
             ..HostFacts::default()
         })
+    }
+
+    fn set_aside(&self) -> Vec<SetAsideData> {
+        let [data_dir, log_dir] = [&self.snapshots, &self.journal].map(|it| it.parent().unwrap_or(it));
+        SetAside::list(&DataDirs::new(data_dir, log_dir)).into_iter().map(SetAside::describe).collect()
     }
 
     /// A function that updates `board` if the facts are old, for a thread that looks at the disks anyway.

@@ -244,6 +244,7 @@ impl<M: Machine> Cluster<M> {
         this.stretches.clear();
         this.early_reported_batches.clear();
         this.snapshot_was_dropped = false;
+        this.file_faults.kept = Default::default();
         let report = this.disk.fail_power(&mut self.disk_rng);
         this.epochs.fail_power(&mut self.disk_rng);
         self.trace(|| {

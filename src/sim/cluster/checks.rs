@@ -53,6 +53,7 @@ impl<M: Machine> Cluster<M> {
             self.members[member].read_snapshot_heads();
             if replaces {
                 self.members[member].file_faults.is_damaged = false;
+                self.members[member].file_faults.kept = Default::default();
                 (self.members[member].durable, self.members[member].logged_zxid) = (zxid, zxid);
                 self.ground_truth.on_durable(member, zxid);
             }

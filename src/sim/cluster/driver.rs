@@ -288,6 +288,7 @@ impl<M: Machine> Cluster<M> {
         let scaled_latency = |times| stall + (latency - stall) * times;
         let done = effect.done();
         self.check_disk_is_kept(member, &effect)?;
+        self.check_set_aside(member, &effect)?;
         match effect {
             DiskEffect::WriteBatch(batch) => return self.write_batch(member, batch, latency),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {
@@ -326,6 +327,7 @@ impl<M: Machine> Cluster<M> {
                 self.members[member].disk.delete_snapshot(zxid);
             }
             DiskEffect::SetAsideHistory { .. } => self.trace(|| format!("member {member} sets its history aside")),
+            DiskEffect::LinkDamaged { .. } | DiskEffect::CancelReplacement => {}
             // Setting a file aside renames it. For the server, that is the same as a deletion.
             DiskEffect::SetAsideSegment(segment) => self.members[member].disk.delete_segment(segment),
         }

@@ -16,6 +16,7 @@ use ringkeeper_wire::codec::stamp::{EnsembleId, Identity};
 use super::Sabotage;
 use super::epochs::EpochFiles;
 use super::machine::Machine;
+use super::set_aside::KeptFiles;
 use super::world::Cluster;
 use crate::disk::{Disk, FileFault};
 use crate::failure::{Failure, violation};
@@ -64,6 +65,7 @@ pub struct FileFaultState {
     pub is_damaged: bool,
     /// The member has the disk of another ensemble.
     pub is_foreign: bool,
+    pub kept: KeptFiles,
 }
 
 impl FileFaultState {

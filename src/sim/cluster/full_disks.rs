@@ -33,7 +33,7 @@ impl<M: Machine> Cluster<M> {
         let files = files + u64::from(this.disk.open_snapshot_zxid().is_some());
         let free_files = self.plan.disk_files.unwrap_or(UNLIMITED).saturating_sub(files);
         let size = if self.now_us < this.disk_full_until { 0 } else { self.plan.disk_bytes.unwrap_or(UNLIMITED) };
-        let volume = Volume { free: size.saturating_sub(own), free_files, own, has_set_aside: false };
+        let volume = Volume { free: size.saturating_sub(own), free_files, own };
         Room { volumes: [volume; 2], is_shared: true }
     }
 

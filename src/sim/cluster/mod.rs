@@ -70,6 +70,7 @@ mod sabotages;
 #[cfg(test)]
 mod scenarios;
 mod serving;
+mod set_aside;
 mod shards;
 mod shared_session;
 mod standalone_expiry;

@@ -121,16 +121,23 @@ pub enum DiskEffect {
     /// Read the snapshot back from the disk, slowly, and check it.
     CheckSnapshot(Zxid),
     DeleteSnapshot(Zxid),
-    /// Rename to `<name>.damaged` for the operator to inspect, replacing any file of that name. Like a deletion, this
-    /// gets no answer, and a failure is not fatal.
+    /// Rename to `<name>.damaged` for the operator to inspect, or to a similar name if that one is taken. Like a
+    /// deletion, this gets no answer, and a failure is not fatal.
     SetAsideSegment(SegmentId),
     SetAsideSnapshot(Zxid),
-    /// Saves the old data before another lineage replaces it. The snapshots, and the segments with numbers lower than
-    /// `below`, each get a second file name, so they survive the deletion of the first. This gets no answer, and a
-    /// failure is not fatal.
+    /// The next snapshot replaces damaged data. The snapshots, and the segments with numbers lower than `below`, each
+    /// get their `*.damaged` name as a second name, so that they survive a crash before they are renamed. No answer.
+    LinkDamaged {
+        below: SegmentId,
+    },
+    /// The next snapshot replaces data that may hold the only copy of a write. The snapshots, and the segments with
+    /// numbers lower than `below`, each get a second file name, so they survive the deletion of the first. This gets no
+    /// answer. If it fails, the snapshot fails.
     SetAsideHistory {
         below: SegmentId,
     },
+    /// The old data stays after all, so the second names from `SetAsideHistory` are removed. No answer.
+    CancelReplacement,
 }
 
 impl DiskEffect {
@@ -146,7 +153,9 @@ impl DiskEffect {
             | DiskEffect::SnapshotAbort { .. }
             | DiskEffect::DeleteSnapshot(_)
             | DiskEffect::SetAsideSegment(_)
+            | DiskEffect::LinkDamaged { .. }
             | DiskEffect::SetAsideHistory { .. }
+            | DiskEffect::CancelReplacement
             | DiskEffect::SetAsideSnapshot(_) => None,
         }
     }

@@ -197,6 +197,17 @@ pub struct HostFacts {
     pub first_expiring_certificate: Option<String>,
     /// How the files on disk differ from the configuration in force. One sentence each, without values.
     pub configuration_differences: Vec<String>,
+    pub set_aside: Vec<SetAsideData>,
+}
+
+/// Old data that stays on the disk until the operator purges it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SetAsideData {
+    /// The name of a directory, or a pattern for files.
+    pub name: String,
+    /// That name with each directory in which it occurs.
+    pub places: Vec<String>,
+    pub bytes: u64,
 }
 
 impl HostFacts {

@@ -224,7 +224,10 @@ impl BootMedia for TruncatedDisk<'_> {
 }
 
 fn segment_of(file: &Path) -> Option<SegmentId> {
-    SegmentId::from_file_name(file.file_name()?.to_str()?.trim_end_matches(".damaged"))
+    let name = file.file_name()?.to_str()?;
+    // A damaged segment is called `journal.ID.damaged`, or `journal.ID.2.damaged` and so on.
+    let end = name.match_indices('.').nth(1).filter(|_| name.ends_with(".damaged")).map_or(name.len(), |(at, _)| at);
+    SegmentId::from_file_name(&name[..end])
 }
 
 /// Visits the transactions of one log file, in either format. A damaged file is visited up to the damage, and then

@@ -1,4 +1,5 @@
-//! `ringkeeper purge`: deletes the old snapshots and segments of a stopped server. It works on a full disk.
+//! `ringkeeper purge`: deletes the old snapshots and segments of a stopped server. It works on a full disk. It is
+//! also the only code that deletes data that is set aside.
 
 use std::fs::{self, File};
 use std::io::{BufReader, Write};
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use ringkeeper_config::{Config, Request};
 use ringkeeper_machines::replica::{Inventory, rebuild, verify_journal};
-use ringkeeper_server::{DataDirs, LockError, REPLACED_KEPT, SetAside};
+use ringkeeper_server::{DataDirs, LockError, SetAside};
 use ringkeeper_state::snapshot;
 use ringkeeper_sys::output;
 use ringkeeper_wire::base::Zxid;
@@ -19,7 +20,7 @@ use crate::service::ServerFiles;
 
 #[derive(Clone, Debug, Args)]
 pub struct PurgeArgs {
-    /// A zoo.cfg, or a data directory. Its server must be stopped.
+    /// A zoo.cfg, or a data directory. Its server must be stopped, except for --set-aside.
     path: PathBuf,
 
     /// Directory of the journal, if separate (dataLogDir).
@@ -31,8 +32,8 @@ pub struct PurgeArgs {
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
 
-    /// Also delete all replaced data and damaged files that were set aside [default: keep the last two replaced copies
-    /// and all damaged files].
+    /// Also delete all data that is set aside: replaced.*, before-recovery.* and *.damaged. While the server runs,
+    /// delete only that data.
     #[arg(long)]
     set_aside: bool,
 
@@ -66,15 +67,26 @@ fn run(args: &PurgeArgs) -> Outcome {
     let unreadable = |what: String| format!("nothing is deleted, because the data cannot be read: {what}");
     // Check this before locking, because locking would create a missing directory.
     fs::read_dir(dirs.journal_folder()).map_err(with_path(dirs.journal_folder())).map_err(unreadable)?;
-    let _lock = dirs.lock().map_err(|error| match error {
-        LockError::Taken { directory, pid } => format!(
-            "nothing is deleted: a server{} is running on the data directory {}. Stop it first, or let it purge by \
-             itself: set autopurge.purgeInterval and send SIGHUP",
-            pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(),
-            directory.display()
-        ),
-        error => error.to_string(),
-    })?;
+    let set_aside = || SetAside::list(&dirs).into_iter().flat_map(|it| it.paths).filter(|_| args.set_aside);
+    let _lock = match dirs.lock() {
+        Ok(lock) => lock,
+        // A running server never uses the data that it has set aside.
+        Err(LockError::Taken { .. }) if args.set_aside && args.keep.is_none() => {
+            remove(&Vec::from_iter(set_aside()), args.dry_run, "no data is set aside")?;
+            print_line("The server is running, so its snapshots and its journal stay.");
+            return Ok(());
+        }
+        Err(LockError::Taken { directory, pid }) => {
+            return Err(format!(
+                "nothing is deleted: a server{} is running on the data directory {}. Stop it first, or let it purge by \
+                 itself: set autopurge.purgeInterval and send SIGHUP",
+                pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default(),
+                directory.display()
+            )
+            .into());
+        }
+        Err(error) => return Err(error.to_string().into()),
+    };
     // If root has just created the lock files, the server's user must own them.
     ServerFiles::at([dirs.snapshot_folder(), dirs.journal_folder()].map(|it| it.join("lock"))).give_to_server()?;
     let keep = args.keep.unwrap_or(retain_count) as usize;
@@ -87,28 +99,34 @@ fn run(args: &PurgeArgs) -> Outcome {
         );
     }
     let mut to_remove = with_progress("reading", || unneeded_files(&dirs, keep)).map_err(unreadable)?;
-    // The server sets files aside, instead of deleting them, when they are damaged or its data is replaced.
-    let mut set_aside = SetAside::list(&dirs);
-    if !args.set_aside {
-        set_aside.retain(|it| it.is_replaced);
-        set_aside.truncate(set_aside.len().saturating_sub(REPLACED_KEPT));
-    }
-    to_remove.extend(set_aside.into_iter().flat_map(|it| it.paths));
+    to_remove.extend(set_aside());
     // When a member gets a snapshot from the leader, it keeps its earlier files for history queries. The server does
     // not need them to start, so they are always deleted.
     to_remove.extend(dirs.history_files().earlier_folders());
-    // Standard output may be a file on the full disk, and that must not fail the purge.
-    let print_line = |line: String| drop(writeln!(output::Stream, "{line}"));
-    for path in &to_remove {
-        if !args.dry_run {
-            SetAside::remove(path).map_err(with_path(path))?;
-        }
-        print_line(format!("{} file: {}", if args.dry_run { "Would remove" } else { "Removing" }, path.display()));
-    }
-    if to_remove.is_empty() {
-        print_line(format!("Nothing to remove: the newest {keep} snapshots need all of these files."));
+    remove(&to_remove, args.dry_run, &format!("the newest {keep} snapshots need all of these files"))?;
+    for place in SetAside::list(&dirs).into_iter().filter(|_| !args.set_aside).flat_map(|it| it.describe().places) {
+        print_line(&format!("Keeping {place}, which is set aside. --set-aside deletes it."));
     }
     Ok(())
+}
+
+/// `why_none` explains an empty list.
+fn remove(paths: &[PathBuf], is_dry_run: bool, why_none: &str) -> Result<(), String> {
+    for path in paths {
+        if !is_dry_run {
+            SetAside::remove(path).map_err(with_path(path))?;
+        }
+        print_line(&format!("{} file: {}", if is_dry_run { "Would remove" } else { "Removing" }, path.display()));
+    }
+    if paths.is_empty() {
+        print_line(&format!("Nothing to remove: {why_none}."));
+    }
+    Ok(())
+}
+
+/// Standard output may be a file on the full disk, and that must not fail the purge.
+fn print_line(line: &str) {
+    drop(writeln!(output::Stream, "{line}"));
 }
 
 /// Lists the files that are not needed to start from any of the newest `keep` intact snapshots. It first loads the data

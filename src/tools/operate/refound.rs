@@ -16,7 +16,7 @@ use ringkeeper_convert::files;
 use ringkeeper_convert::files::NewFile;
 use ringkeeper_machines::replica::{EpochFile, Inventory, NewEnsemble, State};
 use ringkeeper_server::Lock;
-use ringkeeper_sys::durable;
+use ringkeeper_sys::{durable, layout};
 
 use super::disk::{Disk, Format};
 use super::with_path;
@@ -92,12 +92,21 @@ fn epoch_files(disk: &Disk) -> Vec<PathBuf> {
 /// Moves the `old` files aside, each within its file system. Returns their new directory in dataDir, which `inspect`
 /// can read as a data directory.
 fn set_aside(plan: &NewEnsemble, disk: &Disk, old: &[PathBuf]) -> Result<PathBuf, String> {
-    let name = aside_name(plan);
+    let files_dir = |dir: &Path, name: &str| {
+        dir.join(name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS })
+    };
+    // An interrupted run continues in its directory. But if a file of the same name is there, it must stay.
+    let overwrites = |name: &String| {
+        let is_taken = |dir, file: &PathBuf| files_dir(dir, name).join(file.file_name().unwrap_or_default()).exists();
+        old.iter().any(|file| is_taken(&disk.data_dir, file) || is_taken(&disk.log_dir, file))
+    };
+    let numbered = (2..u64::MAX).map(|number| format!("{}.{number}", aside_name(plan)));
+    let name = [aside_name(plan)].into_iter().chain(numbered).find(|it| !overwrites(it)).expect("a name is free");
     // Remove the record of how far the journal reached, or the server would report the moved journal as lost.
     disk.dirs().forget_journal().map_err(with_path(&disk.data_dir))?;
     for dir in [&disk.data_dir, &disk.log_dir] {
         let from = disk.files_dir(dir);
-        let to = dir.join(&name).join(if disk.format == Format::Apache { files::APACHE } else { files::OURS });
+        let to = files_dir(dir, &name);
         ringkeeper_server::create_durably(&to).map_err(with_path(&to))?;
         for file in old.iter().filter(|file| file.parent() == Some(&from) && file.exists()) {
             durable::rename(file, &to.join(file.file_name().unwrap_or_default())).map_err(with_path(file))?;
@@ -146,5 +155,5 @@ fn prepare_configuration(plan: &NewEnsemble, config: &Config, cfg: &Path) -> Res
 }
 
 fn aside_name(plan: &NewEnsemble) -> String {
-    format!("before-recovery.{}", plan.epoch)
+    format!("{}{}", layout::BEFORE_RECOVERY, plan.epoch)
 }

@@ -11,7 +11,7 @@ use ringkeeper_auth::tls::CERTIFICATE;
 use ringkeeper_client::Error;
 use ringkeeper_client::roll::{Answer, Roll};
 use ringkeeper_wire::base::ServerId;
-use ringkeeper_wire::phrases::{ACCESS_RULES, LOGIN_PROBLEM, NOT_IN_FORCE};
+use ringkeeper_wire::phrases::{ACCESS_RULES, LOGIN_PROBLEM, NOT_IN_FORCE, SET_ASIDE, SET_ASIDE_ADVICE};
 use serde::Serialize;
 
 use super::backups::Ages;
@@ -529,6 +529,10 @@ fn check_health(observed: &Observed, found: &mut Findings) {
                         "its files on disk are not the configuration in force",
                         next,
                     );
+                }
+                if let Some(names) = server.srvr.text.lines().find_map(|line| line.strip_prefix(SET_ASIDE)) {
+                    let next = format!("{SET_ASIDE_ADVICE} More: `ringkeeper help RK2008`");
+                    found.add(Level::Warning, Some(server), format!("has set old data aside: {names}"), next);
                 }
                 let what = format!("disk, memory, certificates and clock are not checked ({why})");
                 let next =

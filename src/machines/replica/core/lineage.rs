@@ -235,6 +235,9 @@ impl DiskHandler<'_> {
         self.cancel_snapshot(out);
         let (new_zxid, epoch) = (self.zxids.proposed, Epoch(epoch));
         if let Some(unreadable) = &mut self.storage.unreadable {
+            if mark("damaged files are kept before they are replaced") {
+                out.disk.push(DiskEffect::LinkDamaged { below: self.storage.journal.next_floor() });
+            }
             // Set aside an unreadable snapshot with the same zxid, which the new snapshot would overwrite.
             out.disk
                 .extend(unreadable.snapshots.extract_if(.., |old| *old == new_zxid).map(DiskEffect::SetAsideSnapshot));
@@ -274,6 +277,9 @@ impl DiskHandler<'_> {
         self.storage.lineage = match std::mem::take(&mut self.storage.lineage) {
             LineageState::Writing(replaced) => {
                 self.cancel_snapshot(out);
+                if mark("a cancelled replacement leaves no copy") {
+                    out.disk.push(DiskEffect::CancelReplacement);
+                }
                 self.storage.journal.go_back();
                 self.storage.snapshots.add_files(replaced.snapshots);
                 LineageState::Unwritten

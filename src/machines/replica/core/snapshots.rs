@@ -230,10 +230,6 @@ impl Snapshots {
         self.files.iter().map(|file| file.zxid).chain(self.cancelled).any(|other| other > zxid)
     }
 
-    pub(super) fn has_verified(&self) -> bool {
-        self.files.iter().any(|file| file.is_intact == Some(true))
-    }
-
     pub(super) fn is_open(&self) -> bool {
         self.open.is_some()
     }
@@ -665,8 +661,7 @@ impl Storage {
                 // Wait until the driver has chosen the older snapshots to keep for the history.
                 let Some(kept_for_history) = self.snapshots.history_snapshots_before(oldest, now.mono) else { return };
                 self.purge_before(oldest, &kept_for_history, out);
-                // Also have the driver delete all but the newest few set-aside copies of replaced data.
-                self.snapshots.space.meter.request().bounds_replaced = true;
+                self.snapshots.space.meter.request();
                 self.snapshots.postpone_purge();
             }
         }

@@ -32,7 +32,7 @@ struct SmallDisk {
 impl SmallDisk {
     fn room(&self) -> Room {
         let own = self.segments.values().chain(self.snapshots.values()).sum::<u64>() + self.draft.1;
-        let volume = Volume { free: self.size - own, free_files: 1_000, own, has_set_aside: false };
+        let volume = Volume { free: self.size - own, free_files: 1_000, own };
         Room { volumes: [volume; 2], is_shared: true }
     }
 

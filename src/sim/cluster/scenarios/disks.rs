@@ -101,6 +101,50 @@ fn a_snapshot_comes_due_on_a_damaged_member() {
     });
 }
 
+/// A follower with a damaged journal copies the leader's data. No crash during the repair may delete its old files.
+/// Without the marked branch, invariant 35 fails (damage is detected, and needed files are kept).
+#[test]
+fn a_damaged_member_is_repaired() {
+    scenario(&fault_free_plan(), "damaged files are kept before they are replaced", Invariant(35), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        for value in ["first", "second", "third"] {
+            s.write(value.as_bytes())?;
+            s.wait_ms(50)?;
+        }
+        s.stop(follower);
+        s.damage_record(follower, b"first");
+        s.boot(follower)?;
+        s.must_converge()
+    });
+}
+
+/// A leader sets its data aside for a restore, and loses its followers before its disk has taken the backup. It keeps
+/// its data, so the copy must go.
+/// Without the marked branch, invariant 35 fails (a cancelled replacement leaves no second copy).
+#[test]
+fn a_restore_is_cancelled_after_the_data_was_set_aside() {
+    scenario(&fault_free_plan(), "a cancelled replacement leaves no copy", Invariant(35), |s| {
+        let [leader, first, second] = s.roles();
+        s.connect_to(leader)?;
+        s.write(b"in the backup")?;
+        s.wait_ms(200)?;
+        let backup = s.take_backup(leader).ok_or("the state is not committed")?;
+        s.write(b"after the backup")?;
+        s.wait_ms(200)?;
+        s.stall_disk_ms(leader, 5_000);
+        s.send_backup(leader, backup)?;
+        s.until("the data is set aside", |s| s.members[leader].file_faults.kept.has_unused_copy)?;
+        s.restart(first)?;
+        s.restart(second)?;
+        s.wait_ms(8_000)?;
+        if s.members[leader].file_faults.kept.has_unused_copy {
+            return Err(violation!([35], "the restore has left a second copy of the data"));
+        }
+        s.must_converge()
+    });
+}
+
 /// Tests the simulator itself. It must not remove records that `has-journal` does not cover yet, because the server
 /// could not detect that loss.
 /// Without the marked branch, invariant 33 fails (acknowledged data is on disk).

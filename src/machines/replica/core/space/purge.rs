@@ -2,8 +2,9 @@
 //!
 //! 1. the files that the regular purge would delete, if it is due;
 //! 2. snapshots beyond `retain_count`: first some from the middle, then the oldest with their journal;
-//! 3. replaced or damaged files that were set aside;
-//! 4. the snapshots before the newest verified and committed snapshot, and then all later snapshots but the newest.
+//! 3. the snapshots before the newest verified and committed snapshot, and then all later snapshots but the newest.
+//!
+//! Data that is set aside is never deleted, because it may hold the only copy of a write.
 //!
 //! A `Short` volume gets all steps, with a new measurement after each. Step 2 already starts at `Low`, and continues
 //! until the free space is well above that level. So the warning persists only if the server cannot free enough space.
@@ -69,7 +70,7 @@ impl Storage {
         }
     }
 
-    /// Takes the next of the four steps. Returns false if no step is left.
+    /// Takes the next of the three steps. Returns false if no step is left.
     fn free_space(
         &mut self,
         settings: &Settings,
@@ -92,17 +93,9 @@ impl Storage {
             self.snapshots.space.is_purging = self.snapshots.is_verifying();
             return false;
         }
-        // Step 1 has freed nothing. Try steps 2, 3 and 4. Set-aside files go only if a verified snapshot exists.
-        let volumes = self.snapshots.space.meter.last().map(|room| room.volumes).unwrap_or_default();
-        let discards_on =
-            [DATA, JOURNAL].map(|volume_index| is_short[volume_index] && volumes[volume_index].has_set_aside);
+        // Step 1 has freed nothing. Try steps 2 and 3.
         let mut step =
             self.purge_for_space(settings, settings.snapshots.retain_count, is_short[DATA], committed, now, out);
-        if step == PurgeStep::Nothing && discards_on.contains(&true) && self.snapshots.has_verified() {
-            self.snapshots.space.meter.request().discards_on = discards_on;
-            self.snapshots.space.purge_step_count += 1;
-            return true;
-        }
         if step == PurgeStep::Nothing {
             step = self.purge_for_space(settings, 1, is_short[DATA], committed, now, out);
         }

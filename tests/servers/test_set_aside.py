@@ -1,0 +1,50 @@
+"""Data that a restore has replaced stays on the disk until the operator asks for its removal."""
+
+import os
+from pathlib import Path
+
+import pytest
+from desk import SUPER, Desk
+from fixture import wait_for
+
+
+def directories(member):
+    return sorted(member.data.glob("ringkeeper/replaced.*"))
+
+
+def holds(directory: Path, value: bytes) -> bool:
+    return any(value in file.read_bytes() for file in directory.glob("ringkeeper/*"))
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_replaced_data_stays_until_it_is_purged_on_request(ensemble, tmp_path, count):
+    settings = "autopurge.purgeInterval=1s\nringkeeper.historyHours=0\nsnapCount=10\nadmin.rateLimiterIntervalInMS=0\n"
+    desk = Desk(made := ensemble(count, start=False, settings=settings))
+    member = made.__enter__()[1]
+    desk.run("backup", "save", tmp_path / "backup", env=SUPER)
+    values = [os.urandom(16) for _ in range(3)]
+    for number, value in enumerate(values, 1):
+        with member.connect() as client:
+            client.create("/only-copy", value)
+        desk.run("backup", "restore", tmp_path / "backup", "--yes", env=SUPER)
+        wait_for("the data is set aside", lambda number=number: member.words.count("RK2008") == number, 60)
+        made.wait_serving()
+    with member.connect() as client:
+        oldest = min(member.data.glob("ringkeeper/snapshot.*"))
+        wait_for("a periodic purge", lambda: client.set("/", b"") and not oldest.exists(), 60)
+    kept = directories(member)
+    assert [holds(directory, value) for directory, value in zip(kept, values, strict=True)] == [True] * 3
+
+    wait_for("status names them", lambda: all(str(it) in desk.run("status", env=SUPER).stdout for it in kept), 60)
+    without_admin_port = desk.run("status", "--admin", f"127.0.0.1:{member.client_port}", "--connect-timeout", "1s").stdout
+    assert all(it.name in without_admin_port for it in kept)
+
+    member.stop()
+    assert all(f"Keeping {it}" in desk.run("purge", member.cfg).stdout for it in kept)
+    member.launch()
+    made.wait_serving()
+    assert directories(member) == kept
+    assert "is running" in desk.run("purge", member.cfg, "--set-aside").stdout
+    assert not directories(member)
+    with member.connect() as client:
+        client.create("/after")
