@@ -67,14 +67,48 @@ def test_another_servers_backup_replaces_nothing(ensemble, prepare, others):
     assert [top(it) for it in three.members[1:]] == [["/production"]] * 2
 
 
+def launch_initialized(member):
+    (member.data / "initialize").touch()
+    return member.launch()
+
+
 @pytest.mark.parametrize("third", ["prepared", "empty"])
-def test_a_quorum_of_prepared_voters_begins_without_the_third(ensemble, prepare, third):
+def test_prepared_voters_wait_for_the_third(ensemble, prepare, third):
     three = ensemble(3, start=False)
+    for member in three.members[:2]:
+        member.write_id()
+        (member.data / "initialize").touch()
     prepare(*three.members[:3 if third == "prepared" else 2])
     three[1].launch()
-    with three[2].launch().connect() as client:
+    must_wait(three[2].launch())
+    three[3].launch()
+    assert [top(it) for it in three.members] == [["/staging"]] * 3
+
+
+@pytest.mark.parametrize("third", ["prepared", "empty"])
+def test_initialize_lets_a_quorum_of_prepared_voters_begin_without_the_third(ensemble, prepare, third):
+    three = ensemble(3, start=False)
+    prepare(*three.members[:3 if third == "prepared" else 2])
+    launch_initialized(three[1])
+    with launch_initialized(three[2]).connect() as client:
         client.create("/production")
     assert top(three[3].launch()) == ["/production", "/staging"]
+
+
+def test_a_voter_that_stayed_prepared_forms_no_second_quorum(ensemble, prepare):
+    three = ensemble(3, start=False)
+    prepare(*three.members)
+    launch_initialized(three[1])
+    with launch_initialized(three[2]).connect() as client:
+        client.create("/production")
+    three[1].kill()
+    three[2].kill()
+    prepare(three[2])
+    three[3].launch()
+    for launch in type(three[2]).launch, launch_initialized:
+        must_wait(launch(three[2]))
+        assert not three[3].status()
+        three[2].kill()
 
 
 def test_initialized_voters_get_the_prepared_data(ensemble, prepare):

@@ -60,6 +60,8 @@ pub fn run(config_or_dir: &Path, load: impl FnOnce() -> Outcome<Contents>, is_dr
     };
     let _lock = lock(&disk)?;
     check_empty(&disk)?;
+    // This file would let the member start without the other voters. One that predates the restore does not mean that.
+    disk.dirs().take_initialize()?;
     // Write the identity before the snapshot. After a crash in between, data without an identity could otherwise win an
     // election in any ensemble, and overwrite that ensemble's data. `disowned: 0` means that the data contains no
     // outdated member list.
@@ -80,7 +82,8 @@ pub fn run(config_or_dir: &Path, load: impl FnOnce() -> Outcome<Contents>, is_dr
     std::thread::sleep(std::time::Duration::from_secs(1));
     print_stdout(&format!(
         "Prepared {what}.\nThe prepared members are a new ensemble, with the identity {}, and do not join members of \
-         the old one.\nBefore starting any member, prepare every voter from the same backup and moment. {}",
+         the old one.\nBefore starting any member, prepare every voter from the same backup and moment. The \
+         ensemble serves once all voters are running. {}",
         identity.id,
         start_advice(config_or_dir, data_dir, log_dir)
     ));

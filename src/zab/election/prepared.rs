@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use ringkeeper_state::journal::Durable;
 use ringkeeper_wire::base::{Epoch, Instant, ServerId, Zxid};
 use ringkeeper_wire::codec::vote::{Notification, PeerState};
+use ringkeeper_wire::marks::mark;
 
 use super::{Election, ElectionEffect};
 use crate::View;
@@ -29,6 +30,8 @@ pub(super) struct Prepared {
     /// The ensemble was found to be new. This stays true in later elections, because a running process cannot forget
     /// what it has acknowledged.
     has_vote: bool,
+    /// The operator has declared that no absent voter has served clients.
+    is_declared_new: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,19 +77,29 @@ impl Prepared {
         if view.voters().all(|id| is_prepared(id) || voter_has(id, VoterData::NoNewWrites)) {
             return true;
         }
+        // An absent voter may have served clients, together with a voter that has been prepared again since.
+        let needs_all_voters = !self.is_declared_new && mark("prepared voters wait for all voters");
         // Rule R3: after the wait, vote if the prepared voters form a quorum and no voter is known to have served.
-        has_waited && view.has_quorum_of(is_prepared) && !view.voters().any(|id| voter_has(id, VoterData::HasServed))
+        let has_any_served = view.voters().any(|id| voter_has(id, VoterData::HasServed));
+        !needs_all_voters && has_waited && view.has_quorum_of(is_prepared) && !has_any_served
     }
 }
 
 impl Election {
-    /// As [`Election::look`], for a server whose data is prepared, and has been in no epoch since.
-    pub fn look_as_prepared(&mut self, last: &Durable, now: Instant, out: &mut Vec<ElectionEffect>) {
+    /// As [`Election::look`], for a server whose data is prepared, and has been in no epoch since. `is_declared_new`
+    /// allows a start without some voters (rule R3).
+    pub fn look_as_prepared(
+        &mut self,
+        last: &Durable,
+        is_declared_new: bool,
+        now: Instant,
+        out: &mut Vec<ElectionEffect>,
+    ) {
         let zxid = last.through();
         if self.prepared.as_ref().is_some_and(|it| it.has_vote) {
             return self.start_election(zxid, Epoch::of(zxid), None, now, out);
         }
-        self.prepared = Some(Prepared { zxid, voters: BTreeMap::new(), has_vote: false });
+        self.prepared = Some(Prepared { zxid, voters: BTreeMap::new(), has_vote: false, is_declared_new });
         self.start_election(Zxid::NONE, WITHHELD_EPOCH, None, now, out);
         self.vote_if_restored_ensemble(now, out);
     }

@@ -35,6 +35,27 @@ fn a_prepared_voter_meets_one_that_lags() {
     });
 }
 
+/// Two voters are prepared, and the third has an acknowledged write. They must not serve while it is down.
+/// Without the marked branch, invariant 72 fails (prepared data cannot outvote live data).
+#[test]
+fn two_prepared_voters_meet_without_the_one_that_has_served() {
+    scenario(&fault_free_plan(), "prepared voters wait for all voters", Invariant(72), |s| {
+        let [intact, first, second] = s.roles();
+        s.connect_to(intact)?;
+        s.write(b"acknowledged")?;
+        [intact, first, second].into_iter().for_each(|member| s.stop(member));
+        let epoch = s.epoch();
+        s.within_ms_or_violate(40_000, 72, |s| {
+            for member in [first, second] {
+                s.prepare_disk(member)?;
+                s.boot(member)?;
+            }
+            s.wait_ms(15_000)?;
+            require(s.epoch() == epoch && !s.serves(first) && !s.serves(second), 72, "no second quorum forms")
+        })
+    });
+}
+
 /// The observer cannot join, because its prepared data has a higher epoch than the ensemble.
 #[test]
 fn a_prepared_observer_stays_out_until_its_disk_is_emptied() {

@@ -24,16 +24,18 @@ enum Other {
     Follows,
 }
 
-fn prepared(me: i64) -> Harness {
+fn prepared(me: i64, is_declared_new: bool) -> Harness {
     let mut server = Harness::new(me, view_of(&[1, 2, 3], &[]));
-    server.election.look_as_prepared(&Durable::of(Zxid(ZXID)), server.now, &mut server.out);
+    server.election.look_as_prepared(&Durable::of(Zxid(ZXID)), is_declared_new, server.now, &mut server.out);
     server
 }
 
 fn shown_by(id: i64, other: Other) -> Option<Notification> {
     let (state, zxid, epoch) = match other {
         Other::Prepared => {
-            let Some(ElectionEffect::Send { bytes, .. }) = prepared(id).out.pop() else { panic!("it is silent") };
+            let Some(ElectionEffect::Send { bytes, .. }) = prepared(id, false).out.pop() else {
+                panic!("it is silent")
+            };
             return Notification::decode(vote::cut(&bytes).unwrap().unwrap().0).ok();
         }
         Other::Absent => return None,
@@ -56,15 +58,18 @@ fn prepared_data_votes_only_in_a_new_ensemble() {
     let unwritten = [Prepared, PreparedUnderEarlierRelease, Initialized, Empty, Idle];
     let served = [Production, Written, Follows];
     let all = [&unwritten[..], &served, &[Absent, Damaged]].concat();
-    for others in all.iter().flat_map(|two| all.iter().map(|three| [*two, *three])) {
-        let mut server = prepared(1);
+    let pairs = all.iter().flat_map(|two| all.iter().map(|three| [*two, *three]));
+    for (others, is_declared_new) in pairs.flat_map(|others| [(others, false), (others, true)]) {
+        let mut server = prepared(1, is_declared_new);
         for (id, other) in (2..).zip(others) {
             shown_by(id, other).into_iter().for_each(|notification| server.receive(id, notification));
         }
         let at_once = others.iter().all(|it| unwritten.contains(it));
         assert_eq!(server.election.has_vote(), at_once, "{others:?}");
         server.wait(3_000);
-        let later = others.iter().any(|it| alike.contains(it)) && !others.iter().any(|it| served.contains(it));
+        let later = is_declared_new
+            && others.iter().any(|it| alike.contains(it))
+            && !others.iter().any(|it| served.contains(it));
         assert_eq!(server.sent().iter().any(|(.., vote)| vote.zxid != Zxid::NONE), at_once || later, "{others:?}");
     }
 }

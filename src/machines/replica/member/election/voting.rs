@@ -132,10 +132,12 @@ impl Voting {
         let began_empty = origin == DataOrigin::EmptyDisk;
         if let (Some(last), DataOrigin::Prepared) = (last, origin) {
             tracing::info!(
-                "the data is prepared from a backup: this server votes only if the other voters were restored too. \
+                "the data is prepared from a backup: this server votes only once all other voters have answered, \
+                 and none has served clients. To start without a voter, see `ringkeeper help disaster`. \
                  To replace a single member's disk, start that member with an empty data directory instead"
             );
-            cx.steps.election(|out| self.election.look_as_prepared(last, now, out));
+            let is_declared_new = settings.empty_disk == EmptyDisk::IsNew;
+            cx.steps.election(|out| self.election.look_as_prepared(last, is_declared_new, now, out));
         } else if last.is_some() && began_empty && settings.view.is_voter(settings.me) {
             tracing::info!(
                 "the disk is empty: this server may have lost its data, so it votes only if all voters report empty \
