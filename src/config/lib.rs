@@ -94,6 +94,8 @@ pub struct Config {
     /// That file's text, verbatim, secrets included ("initial configuration" of Apache's admin commands); empty without
     /// one.
     pub config_text: String,
+    /// Every file that was read, such as zoo.cfg, `myid` and the secrets. Only [`Config::load_to_start`] fills this.
+    pub files_read: Vec<PathBuf>,
     /// `<dataDir>/myid`; a standalone server does not use it (CF-12).
     pub server_id: Option<i64>,
     pub client: ClientConfig,
@@ -177,6 +179,7 @@ impl Config {
         Config {
             config_file: None,
             config_text: String::new(),
+            files_read: Vec::new(),
             server_id: None,
             client: ClientConfig::default(),
             auth: AuthConfig::default(),

@@ -1,9 +1,11 @@
 //! Loads a configuration from the real machine: reads files and environment variables, and resolves host names.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::{IpAddr, ToSocketAddrs};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::assemble::{Outside, Request, assemble};
@@ -54,16 +56,20 @@ fn is_temporary(error: &io::Error) -> bool {
     ["Temporary failure", "Try again"].iter().any(|text| error.to_string().contains(text))
 }
 
-/// Like [`Machine`], but retries DNS lookups, because the name server may be starting at the same time.
-struct RetryingDns;
+/// Like [`Machine`], but records the files that it reads. It also retries DNS lookups, because the name server may be
+/// starting at the same time.
+#[derive(Default)]
+struct StartingMachine {
+    files_read: RefCell<BTreeSet<PathBuf>>,
+}
 
-impl Outside for RetryingDns {
+impl Outside for StartingMachine {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        Machine.read(path)
+        Machine.read(path).inspect(|_| _ = self.files_read.borrow_mut().insert(path.into()))
     }
 
     fn read_start(&self, path: &Path, limit: usize) -> io::Result<Vec<u8>> {
-        Machine.read_start(path, limit)
+        Machine.read_start(path, limit).inspect(|_| _ = self.files_read.borrow_mut().insert(path.into()))
     }
 
     fn resolve(&self, host: &str) -> Option<IpAddr> {
@@ -88,7 +94,9 @@ impl Outside for RetryingDns {
 impl Config {
     /// As [`Config::load`], but waits for a name server that does not answer.
     pub fn load_to_start(request: &Request) -> Result<Config, ConfigError> {
-        let config = assemble(request, &RetryingDns)?;
+        let machine = StartingMachine::default();
+        let mut config = assemble(request, &machine)?;
+        config.files_read = Vec::from_iter(machine.files_read.into_inner());
         config.startable().map(|()| config)
     }
 

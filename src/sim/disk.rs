@@ -7,6 +7,7 @@
 //!
 //! A packed segment is recognized by its length, which is not a multiple of the block size.
 
+use std::cell::Cell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Read};
@@ -59,6 +60,9 @@ pub struct Disk {
     reappeared: BTreeSet<i64>,
     /// (segment, offset) of the last landed batch. Damage to this batch would look like a torn write.
     last_batch: Option<(u64, u64)>,
+    /// The segments and snapshots that another program has copied here, and that nobody has synced since.
+    unsynced_copies: (Vec<u64>, Vec<i64>),
+    are_copies_synced: Cell<bool>,
 }
 
 #[derive(Clone)]
@@ -341,9 +345,28 @@ impl Disk {
         Some(open_snapshot.zxid)
     }
 
+    /// Replaces each file by a copy that is only in the page cache, as `mv` from another disk does.
+    pub fn copy_without_sync(&mut self) {
+        self.unsynced_copies = (self.segments.keys().copied().collect(), self.snapshots.keys().copied().collect());
+        self.are_copies_synced.set(false);
+    }
+
+    /// Empties the copies that were never synced.
+    fn lose_unsynced_copies(&mut self) {
+        let (segments, snapshots) = std::mem::take(&mut self.unsynced_copies);
+        if !self.are_copies_synced.get() {
+            self.segments.iter_mut().filter(|(id, _)| segments.contains(id)).for_each(|(_, file)| file.fill(0));
+            self.snapshots
+                .iter_mut()
+                .filter(|(zxid, _)| snapshots.contains(zxid))
+                .for_each(|(_, file)| *file = [].into());
+        }
+    }
+
     /// Simulates a power failure. Returns a text about the operations that were interrupted.
     pub fn fail_power(&mut self, rng: &mut Rng) -> String {
         let mut report = Vec::new();
+        self.lose_unsynced_copies();
         // A disk that ignores syncs keeps only a prefix of its cached batches. `flip` tests damage in the middle.
         let cached: Vec<Batch> = self.cached.drain(..).collect();
         let written_back = rng.index(cached.len() + 1);
@@ -491,6 +514,11 @@ pub fn records(batch: &[u8]) -> Result<Vec<&[u8]>, Failure> {
 pub struct Media<'a>(pub &'a Disk);
 
 impl BootMedia for Media<'_> {
+    fn sync(&self) -> io::Result<()> {
+        self.0.are_copies_synced.set(true);
+        Ok(())
+    }
+
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         Ok(self.0.snapshot_zxids())
     }

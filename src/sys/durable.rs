@@ -1,15 +1,20 @@
 //! Crash-safe file operations. A file is written under a temporary name, synced and renamed, and then its directory is
 //! synced. A crash thus never leaves a partial file. Every call blocks.
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
 /// Files in a data directory with this prefix are unfinished. A start removes them.
 pub const TEMPORARY_PREFIX: &str = ".tmp-";
+
+/// Even the sync of a clean file flushes the disk's cache. With more files than this, one sync of their file system is
+/// faster.
+const SYNCED_ONE_BY_ONE_MAX: usize = 256;
 
 /// Replaces or creates a small file that only this user can read.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -127,11 +132,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// Makes all created, renamed and removed names in a directory durable.
 pub fn sync_directory(dir: &Path) -> io::Result<()> {
     match File::open(dir)?.sync_all() {
-        // Some file systems (SMB, FUSE, shared folders of virtual machines) have no such call. Nothing more can be done
-        // there.
-        Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::INVAL | Errno::NOTSUP | Errno::NOSYS)) => {
-            Ok(())
-        }
+        Err(error) if is_sync_unsupported(&error) => Ok(()),
         synced => synced,
     }
 }
@@ -151,11 +152,71 @@ pub fn create_durably(dir: &Path) -> io::Result<()> {
             // there.
             Err(_) if height >= missing_count => {}
             // This parent cannot be opened, so sync the whole file system instead.
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => rustix::fs::syncfs(File::open(&dir)?)?,
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => sync_file_system(&dir)?,
             synced => synced?,
         }
     }
     Ok(())
+}
+
+/// Makes files durable that another program, such as `cp` or `mv`, may have left only in the page cache. That covers
+/// each of `paths`, everything below it, and all directories above it. Missing paths and special files are skipped.
+/// An error names its path.
+pub fn sync_existing<P: AsRef<Path>>(paths: impl IntoIterator<Item = P>) -> io::Result<()> {
+    let at = |path: &Path, error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+    let mut parents = BTreeSet::new();
+    for path in paths {
+        let (path, Ok(real)) = (path.as_ref(), fs::canonicalize(&path)) else { continue };
+        let files = files_and_directories(&real);
+        if files.len() > SYNCED_ONE_BY_ONE_MAX {
+            sync_file_system(&real).map_err(|error| at(path, error))?;
+        } else {
+            files.iter().try_for_each(|file| sync_if_possible(file).map_err(|error| at(file, error)))?;
+        }
+        // With symbolic links, the name depends on two chains of directories.
+        let given = std::path::absolute(path)?;
+        let ancestors = given.ancestors().skip(1).chain(real.ancestors().skip(1));
+        for parent in ancestors.filter(|it| !files.is_empty() && parents.insert(it.to_path_buf())) {
+            let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
+            let synced = match File::open(parent) {
+                // The directory may be searchable but not readable.
+                Err(_) if device(parent) == device(&real) => sync_file_system(&real),
+                _ => sync_if_possible(parent),
+            };
+            // The file systems above the mount point hold none of the data, so their errors do not matter.
+            if device(parent) == device(&real) {
+                synced.map_err(|error| at(parent, error))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// `path` and everything below it, without special files. Links to directories are not followed below `path`.
+fn files_and_directories(path: &Path) -> Vec<PathBuf> {
+    let is_directory = path.symlink_metadata().is_ok_and(|it| it.is_dir());
+    let entries = is_directory.then(|| fs::read_dir(path)).into_iter().flatten().flatten().flatten();
+    let below = entries.flat_map(|entry| files_and_directories(&entry.path()));
+    below.chain((is_directory || path.is_file()).then(|| path.to_owned())).collect()
+}
+
+/// Skips a file that cannot be opened, because this process then does not use it. Skips a read-only file system too.
+fn sync_if_possible(path: &Path) -> io::Result<()> {
+    match File::open(path).map(|file| file.sync_all()) {
+        Ok(Err(error)) if !is_sync_unsupported(&error) && error.kind() != io::ErrorKind::ReadOnlyFilesystem => {
+            Err(error)
+        }
+        _ => Ok(()),
+    }
+}
+
+fn sync_file_system(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(path)?)?)
+}
+
+/// Some file systems (SMB, FUSE, shared folders of virtual machines) have no such call. Nothing more can be done there.
+fn is_sync_unsupported(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::INVAL | Errno::NOTSUP | Errno::NOSYS))
 }
 
 fn parent_dir(path: &Path) -> &Path {

@@ -76,6 +76,9 @@ pub fn lock_folder(folder: &Path) -> io::Result<Option<File>> {
     Ok((!matches!(opened.try_lock(), Err(TryLockError::WouldBlock))).then_some(opened))
 }
 
+/// How an operator moves data safely. Between two disks, `mv` deletes files whose copies are only in the page cache.
+pub const HOW_TO_MOVE: &str = "To move files, copy them with `cp -a`, run `sync`, and only then delete the originals";
+
 /// Why a server must not use these directories. The text says what to do, and ends with its code.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LayoutError {
@@ -86,13 +89,14 @@ pub enum LayoutError {
     Swapped { snapshots: PathBuf, journal: PathBuf },
     #[error(
         "dataDir has a journal, which belongs in dataLogDir. If that setting is new, move the files \
-         {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them [RK2010]"
+         {snapshots}/journal.* to {journal}/ (create it). If the two directories are swapped, exchange them. \
+         {HOW_TO_MOVE} [RK2010]"
     )]
     JournalInDataDir { snapshots: PathBuf, journal: PathBuf },
     #[error(
         "dataLogDir has snapshots or epochs, which belong in dataDir. If that setting is new, move all files but \
-         journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them \
-         [RK2010]"
+         journal.* from {journal} to {snapshots}/ (create it). If the two directories are swapped, exchange them. \
+         {HOW_TO_MOVE} [RK2010]"
     )]
     SnapshotsInLogDir { snapshots: PathBuf, journal: PathBuf },
     /// The setting `key` names `dir`, but the data is one level below, in `inner`.

@@ -12,6 +12,7 @@ use std::process::Command;
 
 use ringkeeper_client::roll::Answer;
 use ringkeeper_config::Config;
+use ringkeeper_sys::layout::HOW_TO_MOVE;
 use ringkeeper_sys::outln;
 use ringkeeper_tools::error::CommandError;
 use ringkeeper_wire::base::Zxid;
@@ -130,7 +131,7 @@ impl Finish {
                 return Err(format!(
                     "do not remove Apache yet: that can delete {dir}, and ringkeeper uses {path}.\n\
                      1. Run: systemctl stop {IGNORE_DEPENDENCIES} {RINGKEEPER_UNIT}\n\
-                     2. Move {path} out of {dir}, or mount its volume elsewhere and update /etc/fstab.\n\
+                     2. Move {path} out of {dir}, or mount its volume elsewhere and update /etc/fstab. {HOW_TO_MOVE}.\n\
                      3. Replace the old path in {}, or wherever it is set.\n\
                      4. Repeat this step, which starts the server",
                     self.args.zoo_cfg().display(),

@@ -84,8 +84,13 @@ fn a_journal_that_is_already_apart_needs_a_faster_disk() {
     let mut one = voters(1);
     (one[0].role, one[0].writes, one[0].sync) = (Role::Standalone, writes(90.0, 20.0, 0.0), Some(19.0));
     let shared = report(&one);
-    assert!(shared.contains("a fast disk of its own") && shared.contains("mv /data/ringkeeper/journal.* "), "{shared}");
+    assert!(
+        shared.contains("a fast disk of its own") && shared.contains("cp -a /data/ringkeeper/journal.* "),
+        "{shared}"
+    );
     assert!(shared.contains("ReadWritePaths=/var/lib/ringkeeper-log ") && !shared.contains("ok-to-stop"), "{shared}");
+    let order = ["cp -a ", "sync -f /var/lib/ringkeeper-log ", "dataLogDir=%s", "sync -f /etc/", " rm /data/"];
+    assert!(order.map(|step| shared.find(step).unwrap()).is_sorted(), "{shared}");
     set(&mut one[0], "dataLogDir", "/var/lib/ringkeeper-log");
     let apart = report(&one);
     assert!(
@@ -196,7 +201,7 @@ fn only_the_time_between_the_scrapes_counts() {
     assert_eq!(member.writes.map(|it| (it.count, it.mean())), Some((40.0, 250.0)));
     assert_eq!(member.executors[0].busy, 0.5);
     let text = report(&[member]);
-    assert!(text.contains("mv /log/ringkeeper/"), "{text}");
+    assert!(text.contains("cp -a /log/ringkeeper/"), "{text}");
     let gap = |before: &str, after: &str| scraped(before, after).gap.unwrap();
     assert!(gap(&page(9000, 100, 50.0, 7.0), &page(800, 104, 51.0, 8.0)).contains("restarted"));
     assert!(gap("ringkeeper_is_leader 0", "ringkeeper_is_leader 1").contains("changed its role"));
@@ -216,6 +221,6 @@ fn text_from_a_server_stays_in_its_comment() {
     let text = report(&all);
     assert!(text.split(['\n', '\r', '\u{2028}']).all(|line| line.is_empty() || line.starts_with('#')), "{text}");
     assert!(!text.contains('\x1b'));
-    let words = shlex::split(text.lines().find_map(|it| it.split_once(" && mv ")).unwrap().1).unwrap();
+    let words = shlex::split(text.lines().find_map(|it| it.split_once(" && cp -a ")).unwrap().1).unwrap();
     assert!(words.len() == 3 && words[0].ends_with("; reboot #/ringkeeper/journal.*"), "{words:?}");
 }

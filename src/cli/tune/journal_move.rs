@@ -68,8 +68,10 @@ pub fn steps(text: &mut Fragment, journal: &Journal<'_>) {
     text.step("systemctl daemon-reload &&");
     let ask = journal.member.map(|id| format!("ringkeeper ok-to-stop {} --wait && ", quoted(id))).unwrap_or_default();
 
-    text.step(format!("{ask}systemctl stop ringkeeper && mv {old}/{OURS}/journal.* {new}/{OURS}/ &&"));
-    text.step(format!("printf '\\ndataLogDir=%s\\n' {new} >>{zoo_cfg} && systemctl start ringkeeper"));
+    // Between two disks, `mv` would delete the old files while the new ones are only in the page cache.
+    text.step(format!("{ask}systemctl stop ringkeeper && cp -a {old}/{OURS}/journal.* {new}/{OURS}/ &&"));
+    text.step(format!("sync -f {new} && printf '\\ndataLogDir=%s\\n' {new} >>{zoo_cfg} &&"));
+    text.step(format!("sync -f {zoo_cfg} {DROP_INS} && rm {old}/{OURS}/journal.* && systemctl start ringkeeper"));
 }
 
 fn quoted(word: &str) -> String {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use ringkeeper_state::journal::{DiskEffect, JournalPosition, SegmentId};
 use ringkeeper_state::tree::looks_like_ttl;
 use ringkeeper_wire::base::{Epoch, Now, Zxid};
+use ringkeeper_wire::marks::mark;
 
 use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
@@ -50,6 +51,10 @@ pub fn boot_with(media: &dyn BootMedia, settings: &ReplicaSettings, seed: u64, n
 /// `seed` randomizes when snapshots are due and where a member's session ids start, so it should differ for each start
 /// of each member. Each [`BootError`] tells the operator what to do.
 pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) -> Result<Booted, BootError> {
+    // The files may be a copy that is only in the page cache. The replica treats all that it reads as durable.
+    if mark("a start syncs the files that it finds") {
+        media.sync().map_err(BootError::NotDurable)?;
+    }
     let progress_files = media.progress_files().map_err(BootError::io)?;
     let inventory = Inventory::take(media)?;
     let StartState { rebuilt: Rebuilt { state, snapshot, position }, recent, epochs, damaged } =

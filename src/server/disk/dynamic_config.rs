@@ -25,9 +25,13 @@ pub struct ZooCfg {
     pub had_wildcard: bool,
 }
 
+pub fn key_file(zoo_cfg: &Path) -> PathBuf {
+    beside(zoo_cfg, "key")
+}
+
 /// The membership key, if one was kept. Blocks.
 pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
-    let path = beside(&zoo_cfg.path, "key");
+    let path = key_file(&zoo_cfg.path);
     let key = fs::read_to_string(&path).and_then(|text| card::key_in(&text).ok_or(io::ErrorKind::InvalidData.into()));
     key.inspect_err(|error| {
         if error.kind() != io::ErrorKind::NotFound {
@@ -44,7 +48,7 @@ pub fn read_key(zoo_cfg: &ZooCfg) -> Option<Key> {
 
 /// Blocks. A member can do without its key, so a failure does not stop it.
 pub fn write_key(zoo_cfg: &ZooCfg, key: &Key) {
-    let (path, temporary) = (beside(&zoo_cfg.path, "key"), beside(&zoo_cfg.path, "key.tmp"));
+    let (path, temporary) = (key_file(&zoo_cfg.path), beside(&zoo_cfg.path, "key.tmp"));
     let write = || {
         remove(&temporary)?;
         Draft::open(&path, temporary, File::options().write(true).create_new(true).mode(0o600))?

@@ -125,7 +125,7 @@ impl DataDirs {
         let mut found = false;
         for folder in [&self.snapshots, &self.journal] {
             let file = folder.with_file_name("initialize");
-            match fs::remove_file(&file) {
+            match fs::remove_file(&file).and_then(|()| durable::sync_existing([folder])) {
                 Ok(()) => found = true,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => {
@@ -200,6 +200,9 @@ impl DataDirs {
 }
 
 impl BootMedia for DataDirs {
+    fn sync(&self) -> io::Result<()> {
+        durable::sync_existing(self.folders())
+    }
     fn load_snapshot(
         &self,
         file: Box<dyn Read>,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ringkeeper_auth::sasl::{Mechanism, Principals};
 use ringkeeper_auth::tls;
-use ringkeeper_config::{AuthConfig, Config, Machine, Placement, memory};
+use ringkeeper_config::{AuthConfig, Config, Machine, Placement, memory, rewrite};
 use ringkeeper_machines::replica::{
     self, BootMedia, EmptyDisk, Epochs, JournalProgress, ReaperSettings, Replica, SnapshotSettings, StartTimes,
     TreeLimit,
@@ -20,6 +20,7 @@ use ringkeeper_state::prep::Rules;
 use ringkeeper_state::snapshot::{Loaded, SnapshotError};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_state::tree::auth::AuthRules;
+use ringkeeper_sys::durable;
 use ringkeeper_sys::gssapi::Acceptor as KerberosAcceptor;
 use ringkeeper_sys::{clock, random};
 use ringkeeper_wire::base::{HashSecret, Instant, Now, ShardId, Zxid, limits};
@@ -41,7 +42,7 @@ use crate::disk::audit_log::AuditLog;
 use crate::disk::direct_read::StartReader;
 use crate::disk::files::DataDirs;
 use crate::disk::room::SpaceMeter;
-use crate::disk::{epochs, identity};
+use crate::disk::{dynamic_config, epochs, identity};
 use crate::executor::placement::Place;
 
 /// Runs a standalone server or a member until it is told to stop. The configuration must have been validated, and the
@@ -288,6 +289,17 @@ fn addresses(config: &Config) -> Vec<(SocketAddr, TlsMode)> {
     ports.into_iter().filter_map(bound).collect()
 }
 
+/// Makes the files outside the data durable on which a restart depends, such as zoo.cfg, `myid`, the lists of servers
+/// and the secrets. They may be on a file system that the server cannot sync, so a failure does not stop it.
+fn sync_configuration(config: &Config) {
+    let beside = config.config_file.iter().flat_map(|it| [rewrite::next_file(it), dynamic_config::key_file(it)]);
+    for file in config.files_read.iter().cloned().chain(beside) {
+        if let Err(error) = durable::sync_existing([file]) {
+            tracing::warn!(code = "RK2140", %error, "cannot sync a configuration file; a power failure may lose it");
+        }
+    }
+}
+
 /// Loads the data, and creates the replica and the shards.
 fn boot(
     dirs: &DataDirs,
@@ -312,6 +324,7 @@ fn boot(
     }
     // Log what the directories contained, and mark Apache's files as leftovers.
     directory_state.record();
+    sync_configuration(config);
     if !config.journal.pack_journal {
         dirs.unpack_for_downgrade();
     }
@@ -403,6 +416,9 @@ impl TimedMedia<'_> {
 }
 
 impl BootMedia for TimedMedia<'_> {
+    fn sync(&self) -> io::Result<()> {
+        self.dirs.sync()
+    }
     fn load_snapshot(
         &self,
         file: Box<dyn Read>,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use ringkeeper_config::Config;
 use ringkeeper_convert::beside::{self, Beside};
-use ringkeeper_sys::layout::{self, Contents};
+use ringkeeper_sys::layout::{self, Contents, HOW_TO_MOVE};
 use ringkeeper_wire::base::Zxid;
 
 use crate::disk::advice::error_with_advice;
@@ -129,7 +129,7 @@ fn refuse_journal_left_behind(dirs: &DataDirs) -> Result<(), String> {
     match named.as_ref().and_then(|segment| segment.parent()) {
         Some(former) if Contents::of(former).journal && !Contents::of(dirs.journal_folder()).journal => Err(format!(
             "the journal is in {0}, and not in {1}: set dataLogDir to the directory above {0}, or move the files {0}/journal.* \
-             to {1}/ (create it) [RK2010]",
+             to {1}/ (create it). {HOW_TO_MOVE} [RK2010]",
             former.display(),
             dirs.journal_folder().display()
         )),

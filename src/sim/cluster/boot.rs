@@ -25,6 +25,10 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         }
         let seed = self.rng.next();
+        // An operator may have moved the files before any start.
+        if M::IS_REAL_REPLICA {
+            self.members[member].disk.copy_without_sync();
+        }
         let this = &self.members[member];
         let now = this.clock.now(self.now_us);
         let booted = M::boot(&self.boot_inputs(member, &this.disk, seed), now);

@@ -132,6 +132,10 @@ pub struct MemberMedia<'a> {
 }
 
 impl BootMedia for MemberMedia<'_> {
+    fn sync(&self) -> io::Result<()> {
+        Media(self.disk).sync()
+    }
+
     fn snapshots(&self) -> io::Result<Vec<Zxid>> {
         Media(self.disk).snapshots()
     }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
-use ringkeeper_machines::replica::{Inventory, rebuild, verify_journal};
+use ringkeeper_machines::replica::{BootMedia, Inventory, rebuild, verify_journal};
 use ringkeeper_server::{DataDirs, LockError, SetAside};
 use ringkeeper_state::snapshot;
 use ringkeeper_sys::output;
@@ -99,6 +99,8 @@ fn run(args: &PurgeArgs) -> Outcome {
         );
     }
     let mut to_remove = with_progress("reading", || unneeded_files(&dirs, keep)).map_err(unreadable)?;
+    // The files that remain may be a fresh copy. They must be on the disk before the older ones are gone.
+    dirs.sync().map_err(|error| format!("nothing is deleted, because the data cannot be synced: {error}"))?;
     to_remove.extend(set_aside());
     // When a member gets a snapshot from the leader, it keeps its earlier files for history queries. The server does
     // not need them to start, so they are always deleted.

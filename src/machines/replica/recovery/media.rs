@@ -12,6 +12,10 @@ use super::{EpochError, Epochs, JournalProgress};
 /// Read access to snapshots and journal segments, implemented by the real server and the simulator. Used at startup,
 /// and later by [`reload`](super::reload) and [`Stretch`](super::Stretch).
 pub trait BootMedia {
+    /// Makes all files durable, whoever wrote them. Media in memory have nothing to do.
+    fn sync(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Complete snapshots, in any order.
     fn snapshots(&self) -> io::Result<Vec<Zxid>>;
     /// Opens a snapshot at its start. A boot opens each snapshot one extra time, to read only its header.
@@ -68,6 +72,8 @@ impl BootMedia for NoMedia {
 pub enum BootError {
     #[error("the data directory cannot be read: {0}")]
     Io(String),
+    #[error("the data cannot be synced to the disk: {0}")]
+    NotDurable(io::Error),
     #[error("the journal is damaged: {0}")]
     Damage(Damage),
     /// No snapshot could be read, though there are some.

@@ -145,6 +145,24 @@ fn a_restore_is_cancelled_after_the_data_was_set_aside() {
     });
 }
 
+/// A server starts on files that were moved from another disk, acknowledges a write, and loses power.
+/// Without the marked branch, invariant 35 fails (the files of an intact disk are valid).
+#[test]
+fn power_fails_after_a_start_on_moved_files() {
+    scenario(&fault_free_plan(), "a start syncs the files that it finds", Invariant(35), |s| {
+        let [leader, follower] = s.roles();
+        s.connect_to(leader)?;
+        for value in ["before the move", "after the move"] {
+            s.write(value.as_bytes())?;
+            s.wait_ms(200)?;
+            // Each simulated start finds a copy, and each stop loses what was not synced.
+            s.restart(follower)?;
+            s.await_all_serving()?;
+        }
+        s.must_converge()
+    });
+}
+
 /// Tests the simulator itself. It must not remove records that `has-journal` does not cover yet, because the server
 /// could not detect that loss.
 /// Without the marked branch, invariant 33 fails (acknowledged data is on disk).
