@@ -9,9 +9,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use ringkeeper_state::words::Whitelist;
+use ringkeeper_wire::base::limits;
 
 use super::draft::{Draft, Setting};
-use super::error::{ConfigError, ConfigErrorKind, Place};
+use super::error::{ConfigError, ConfigErrorKind, NoticeLevel, Place};
 use super::gather::{Gathered, effective, gather};
 use super::keys::KEYS;
 use super::{Config, access, http, login, membership, parsers, ports, secure};
@@ -151,6 +152,7 @@ fn resolve_dependent_settings(draft: &mut Draft, outside: &dyn Outside) -> Vec<C
     errors.extend(login::resolve(draft, outside).err());
     errors.extend(parsers::resolve_enforced_schemes(draft).err());
     warn_of_unsafe(draft);
+    report_capped_segments(draft);
     errors.extend(membership::resolve(draft, outside));
     login::resolve_quorum_sasl_hosts(draft);
     errors.extend(http::resolve(draft, outside).err());
@@ -264,6 +266,24 @@ fn order_throttle_weights(draft: &mut Draft) {
 pub(super) fn place_of(draft: &Draft, key: &str) -> Place {
     let setting = draft.config.effective.iter().find(|setting| setting.key == key);
     setting.and_then(|setting| setting.place.clone()).unwrap_or(Place::BuiltIn)
+}
+
+/// Says that `preAllocSize` is above the limit. A value that is at least 1 MiB when read as bytes is probably a mistake.
+fn report_capped_segments(draft: &mut Draft) {
+    let (bytes, used_mib) = (draft.config.journal.prealloc_bytes, draft.config.journal.segment_bytes() >> 20);
+    let (value, place) = (bytes >> 10, place_of(draft, "preAllocSize"));
+    if value >= 1 << 20 {
+        let text = format!(
+            "preAllocSize={value} means {} GiB, because its unit is KiB and not bytes; journal segments get {used_mib} \
+             MiB. Write preAllocSize={}, or remove the line",
+            bytes >> 30,
+            (value >> 10).min(limits::SEGMENT_BYTES_MAX >> 10)
+        );
+        draft.warn(&place, text);
+    } else if bytes > limits::SEGMENT_BYTES_MAX {
+        let text = format!("preAllocSize={value} is above the limit; journal segments get {used_mib} MiB");
+        draft.notice(NoticeLevel::Info, &place, text);
+    }
 }
 
 fn warn_of_unsafe(draft: &mut Draft) {

@@ -350,9 +350,10 @@ impl Default for JournalConfig {
 }
 
 impl JournalConfig {
-    /// The configured size of a journal segment. The server raises it to at least [`limits::SEGMENT_BYTES_MIN`].
+    /// The configured size of a journal segment, up to [`limits::SEGMENT_BYTES_MAX`]. The server raises it to at least
+    /// [`limits::SEGMENT_BYTES_MIN`].
     pub fn segment_bytes(&self) -> u64 {
-        self.txn_log_size_limit_bytes.map_or(self.prealloc_bytes, |limit| limit.min(self.prealloc_bytes))
+        self.prealloc_bytes.min(self.txn_log_size_limit_bytes.unwrap_or(u64::MAX)).min(limits::SEGMENT_BYTES_MAX)
     }
 }
 

@@ -977,3 +977,17 @@ fn the_table_of_limits_is_true() {
         assert!(text.contains(&format!("`{name}`")), "{name} is missing");
     }
 }
+
+#[test]
+fn segments_are_capped_and_a_size_in_bytes_gets_a_warning() {
+    use ringkeeper_config::NoticeLevel::{Info, Warning};
+    for (kib, level) in
+        [(131_072, None), (262_144, Some(Info)), (1_048_576, Some(Warning)), (67_108_864, Some(Warning))]
+    {
+        let config = good(&format!("preAllocSize={kib}"));
+        let notice = config.warnings.iter().find(|it| it.text.contains("preAllocSize"));
+        assert_eq!((config.journal.segment_bytes(), notice.map(|it| it.level)), (128 << 20, level));
+    }
+    let warnings = good("preAllocSize=67108864").warnings;
+    assert!(warnings.iter().any(|it| it.text.contains("64 GiB") && it.text.contains("preAllocSize=65536,")));
+}

@@ -23,6 +23,10 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// The smallest segment that `preAllocSize` may ask for. A transaction that does not fit gets a longer segment.
 pub const SEGMENT_BYTES_MIN: u64 = 2 * BATCH_BYTES_MAX as u64;
 
+/// The largest segment that `preAllocSize` may ask for. Each segment is filled with zeros, and a start reads it into
+/// memory as a whole. Longer files are still read.
+pub const SEGMENT_BYTES_MAX: u64 = 128 << 20;
+
 /// Requests a connection may have waiting behind its own writes before the shard stops reading from it.
 pub const CONN_PENDING_MAX: usize = 4096;
 
@@ -262,7 +266,7 @@ pub const READ_CHUNK_BYTES: usize = 16 * 1024;
 
 const _: () = assert!(BATCH_BYTES_MAX.is_multiple_of(BLOCK_BYTES));
 const _: () = assert!(SEGMENT_BYTES.is_multiple_of(BLOCK_BYTES as u64));
-const _: () = assert!(SEGMENT_BYTES_MIN <= SEGMENT_BYTES);
+const _: () = assert!(SEGMENT_BYTES_MIN <= SEGMENT_BYTES && SEGMENT_BYTES <= SEGMENT_BYTES_MAX);
 // The largest request must fit into a transaction, which can be larger, and its data must fit into a reply.
 const _: () = assert!(2 * FRAME_BYTES_MAX <= RECORD_BYTES_MAX);
 const _: () = assert!(FRAME_BYTES_MAX + CONN_OUTPUT_PAUSE_BYTES <= CONN_OUTPUT_MAX_BYTES);
