@@ -980,7 +980,7 @@ fn the_table_of_limits_is_true() {
 
 #[test]
 fn segments_are_capped_and_a_size_in_bytes_gets_a_warning() {
-    use ringkeeper_config::NoticeLevel::{Info, Warning};
+    use NoticeLevel::{Info, Warning};
     for (kib, level) in
         [(131_072, None), (262_144, Some(Info)), (1_048_576, Some(Warning)), (67_108_864, Some(Warning))]
     {

@@ -18,6 +18,8 @@ def prepare(ensemble, tmp_path):
         for member in members:
             member.write_id()
             member.empty()
+            # zkServer-initialize.sh leaves this file. It must not let the member start without the other voters.
+            (member.data / "initialize").touch()
             desk.run("backup", "restore", tmp_path / "backup", "--data-dir", member.write_configuration())
 
     return restore
@@ -75,9 +77,6 @@ def launch_initialized(member):
 @pytest.mark.parametrize("third", ["prepared", "empty"])
 def test_prepared_voters_wait_for_the_third(ensemble, prepare, third):
     three = ensemble(3, start=False)
-    for member in three.members[:2]:
-        member.write_id()
-        (member.data / "initialize").touch()
     prepare(*three.members[:3 if third == "prepared" else 2])
     three[1].launch()
     must_wait(three[2].launch())

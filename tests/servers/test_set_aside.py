@@ -35,16 +35,46 @@ def test_replaced_data_stays_until_it_is_purged_on_request(ensemble, tmp_path, c
     kept = directories(member)
     assert [holds(directory, value) for directory, value in zip(kept, values, strict=True)] == [True] * 3
 
-    wait_for("status names them", lambda: all(str(it) in desk.run("status", env=SUPER).stdout for it in kept), 60)
-    without_admin_port = desk.run("status", "--admin", f"127.0.0.1:{member.client_port}", "--connect-timeout", "1s").stdout
+    wait_for("status names them", lambda: all(str(it) in desk.run("status", env=SUPER) for it in kept), 60)
+    without_admin_port = desk.run("status", "--admin", f"127.0.0.1:{member.client_port}", "--connect-timeout", "1s")
     assert all(it.name in without_admin_port for it in kept)
 
     member.stop()
-    assert all(f"Keeping {it}" in desk.run("purge", member.cfg).stdout for it in kept)
+    assert all(f"Keeping {it}" in desk.run("purge", member.cfg) for it in kept)
     member.launch()
     made.wait_serving()
     assert directories(member) == kept
-    assert "is running" in desk.run("purge", member.cfg, "--set-aside").stdout
+    assert "is running" in desk.run("purge", member.cfg, "--set-aside")
     assert not directories(member)
     with member.connect() as client:
         client.create("/after")
+
+
+def test_data_that_cannot_be_set_aside_is_not_replaced(ensemble, tmp_path):
+    desk = Desk(one := ensemble(1, start=False))
+    server = one.__enter__()[1]
+    desk.run("backup", "save", tmp_path / "backup", env=SUPER)
+    with server.connect() as client:
+        client.create("/only-copy")
+    # No name is left for the directory.
+    for name in "replaced.fffffffffffffffe", "replaced.ffffffffffffffff":
+        (server.data / "ringkeeper" / name).touch()
+    desk.run("backup", "restore", tmp_path / "backup", "--yes", code=None, env=SUPER)
+    wait_for("the server stops", lambda: not server.running, 60)
+    assert "RK2003" in server.words
+    wait_for("it serves", server.launch().serves, 60)
+    with server.connect() as client:
+        assert client.exists("/only-copy")
+
+
+def test_a_repair_keeps_the_damaged_files_of_earlier_repairs(ensemble):
+    three = ensemble(3)
+    member, marks = three.followers()[0], [b"first damage", b"second damage", b"third damage"]
+    for mark in marks:
+        member.stop()
+        for file in (member.data / "ringkeeper").glob("*.????????????????"):
+            file.write_bytes(mark)
+        wait_for("it is repaired", member.launch().serves, 60)
+        wait_for("the files are renamed", lambda: "RK2108" in member.words, 60)
+    assert {file.read_bytes() for file in member.data.glob("ringkeeper/snapshot.*.damaged")} == set(marks)
+    wait_for("srvr names them", lambda: "Set aside: *.damaged" in member.word("srvr"), 60)
