@@ -31,6 +31,9 @@ static ALLOCATOR: Recycler = Recycler;
 
 fn main() -> ExitCode {
     abort_on_panic();
+    if let Some(code) = ringkeeper_tools::shell::run_as_guard() {
+        return code;
+    }
     // If the binary is called as zkServer.sh, zkCli.sh or zkCleanup.sh, it behaves like that script.
     if let Some(code) =
         ringkeeper_tools::shell::run_as_script_in(|| Some(cli::container::own_zoo_cfg()?.parent()?.to_owned()))

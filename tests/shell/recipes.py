@@ -34,7 +34,8 @@ def locks_exclude(rig):
 def locks_with_kazoo(rig):
     with rig.zk.Lock("/l/kazoo", "python"):
         has(rig.shell("lock", "-w", "0", "/l/kazoo", "--", "true", code=8).err, "held by python")
-        ours = rig.start("lock", "/l/kazoo", "--like", "kazoo", "--id", "rust", *HOLD)
+        has(rig.shell("lock", "/l/kazoo", "--like", "curator", "--", "true", code=2).err, "would not see this one")
+        ours = rig.start("lock", "/l/kazoo", "--id", "rust", *HOLD)
         ours.says("Waiting", "err")
         same([(it["role"], it["value"], it["host"]) for it in rig.json("who", "/l/kazoo")],
              [("holds", "python", "127.0.0.1"), ("waits", "rust", "127.0.0.1")])
@@ -47,20 +48,54 @@ def locks_with_kazoo(rig):
     same(rig.zk.get_children("/l/kazoo"), [])
 
 
+def an_empty_path_is_safe_from_kazoo(rig):
+    for command in "lock", "elect":
+        for like in [], ["--like", "kazoo"]:
+            ours = rig.start(command, "/l/empty", *like, *HOLD)
+            ours.says("held")
+            same([recipe("/l/empty").acquire(blocking=False) for recipe in (rig.zk.Lock, rig.zk.ReadLock, rig.zk.WriteLock)], [False] * 3)
+            same(len(rig.zk.Election("/l/empty").contenders()), 1)
+            ours.send("\n")
+            ours.ends()
+
+
+def other_contenders_decide_the_name(rig):
+    go = rig.zk.create("/l/go/_c_0123456789abcdef0123456789abcdef-lock-", ephemeral=True, sequence=True, makepath=True)
+    ours = rig.start("lock", "/l/go", "--", "sh", "-c", "echo $RINGKEEPER_PATH")
+    ours.says("Waiting", "err")
+    rig.zk.delete(go)
+    ours.says("-lock-0000000001")
+    ours.ends()
+    rig.zk.create("/l/unknown/n_", ephemeral=True, sequence=True, makepath=True)
+    has(rig.shell("elect", "/l/unknown", "--", "true", code=2).err, "n_0000000000 comes from an unknown library")
+    rig.shell("lock", "-w", "0", "/l/unknown", "--like", "curator", "--", "true", code=8)
+    rig.zk.create("/l/copied/a__lock__0000500000", makepath=True)
+    has(rig.shell("lock", "/l/copied", "--", "true", code=9).err, "is not ephemeral")
+
+
 def locks_with_curator(rig):
-    ours = rig.start("lock", "/l/curator", *HOLD)
-    ours.says("held")
-    java = Running(rig, [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), Path(__file__).with_name("Contend.java"), rig.address, "/l/curator"])
-    same(java.says(r"free: (\w+)\n")[1], "false")
-    ours.send("\n")
-    java.says("held")
-    rig.shell("lock", "-w", "0", "/l/curator", "--", "true", code=8)
-    java.send("\n")
-    java.ends()
+    """The shell, Curator and the shell again take their turns in the order in which they have queued."""
+    for command, recipe in ("lock", "mutex"), ("lock", "read"), ("lock", "write"), ("elect", "latch"), ("elect", "selector"):
+        path = f"/l/curator-{recipe}"
+        first = rig.start(command, path, *HOLD)
+        first.says("held")
+        java = Running(rig, [*servers.JAVA_CLIENT, "-cp", servers.classpath("apache39"), Path(__file__).with_name("Contend.java"), rig.address, path, recipe])
+        java.says("waits")
+        last = rig.start(command, path, *HOLD)
+        last.says("Waiting", "err")
+        same(("held" in java.text(), len(rig.zk.get_children(path))), (False, 3))
+        first.send("\n")
+        java.says("held")
+        same(last.text(), "")
+        java.send("\n")
+        java.ends()
+        last.says("held")
+        last.send("\n")
+        last.ends()
 
 
 def a_lock_outlasts_lost_answers(rig):
-    line = Line(rig, loses=b"-lock-")
+    line = Line(rig, loses=b"__lock__")
     names = rig.shell("-s", line.address, "lock", "/l/lost", "--", "ringkeeper", "shell", "ls", "/l/lost").out
     same((line.loses, [name[-10:] for name in names.split()]), (None, ["0000000000"]))
 
@@ -104,7 +139,7 @@ def a_holder_that_is_cut_off_stops_first(rig):
     grandchild = holder.says(r"(\d+)\n")[1]
     tail.says("start")
     line.is_silent = True
-    with rig.zk.Lock("/l/cut", extra_lock_patterns=["-lock-"]):
+    with rig.zk.Lock("/l/cut"):
         same(is_dead(grandchild), True)
     holder.ends(8)
     # The shorter session has expired, too.
@@ -133,5 +168,6 @@ def the_console(rig):
     until("a hot path", lambda: [rig.zk.get(path) for _ in range(100)] and path in rig.shell(*admin, "top", "paths", "-i", "0").out)
 
 
-CHECKS = [locks_exclude, locks_with_kazoo, a_lock_outlasts_lost_answers, a_deposed_leader_stands_again, watches_move_to_the_next_server, top_counts]
+CHECKS = [locks_exclude, locks_with_kazoo, an_empty_path_is_safe_from_kazoo, other_contenders_decide_the_name,
+          a_lock_outlasts_lost_answers, a_deposed_leader_stands_again, watches_move_to_the_next_server, top_counts]
 OUTAGES = [a_holder_that_is_cut_off_stops_first]

@@ -47,6 +47,8 @@ pub struct Contender {
 
 /// The text that precedes the sequence number in a name, with the library and the recipe that use it.
 const NAME_PATTERNS: &[(&str, &str, Kind)] = &[
+    ("_shell__lock__", "ringkeeper shell", Kind::Lock),
+    ("_elect__lock__", "ringkeeper shell", Kind::Election),
     ("__lock__", "kazoo", Kind::Lock),
     ("__rlock__", "kazoo", Kind::Lock),
     ("__READ__", "Curator", Kind::Lock),

@@ -1,16 +1,14 @@
-//! Runs the user's program for the shell commands `lock`, `elect` and `watch`. The program does not outlive the shell.
+//! Runs the user's program for the shell command `watch`. The program does not outlive the shell.
 
-use std::fs;
 use std::io::{self, IsTerminal};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{self, Command};
-use std::time::{Duration, Instant};
+use std::process::{self, Command, ExitStatus};
 
 use ringkeeper_sys::process::bind_to_parent;
-use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process_group};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::failure::Kind;
-use super::signals::{self, POLL_INTERVAL};
+use super::signals;
 use crate::error::{CommandError, Outcome};
 
 pub struct Child {
@@ -32,11 +30,7 @@ impl Child {
             // on.
             signals::ignore_sigtstp();
         }
-        let process = command.spawn().map_err(|error| {
-            // The exit codes of sh for "not found" and "not executable".
-            let exit_code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
-            Kind::Other.because(format!("cannot run {}: {error}", words[0])).with_exit_code(exit_code)
-        })?;
+        let process = command.spawn().map_err(|error| cannot_run(&words[0], &error))?;
         Ok(Child { process, has_group, user_asked_to_stop: false })
     }
 
@@ -50,37 +44,7 @@ impl Child {
             }
         }
         let ended = self.process.try_wait().transpose()?.map_err(CommandError::from);
-        Some(ended.and_then(|status| match status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) {
-            0 => Ok(()),
-            code => Err(CommandError::silent(code as u8)),
-        }))
-    }
-
-    /// Whether any process in the program's group is still running. Zombies do not count: a container may never reap
-    /// them.
-    pub fn has_running_processes(&self) -> bool {
-        let group = self.process.id().to_string();
-        let is_worker = |process: fs::DirEntry| {
-            let stat = fs::read_to_string(process.path().join("stat")).unwrap_or_default();
-            let fields: Vec<&str> = stat.rsplit(") ").next().unwrap_or_default().split(' ').take(3).collect();
-            matches!(fields[..], [state, _parent, own] if state != "Z" && own == group)
-        };
-        self.has_group
-            && test_kill_process_group(Pid::from_child(&self.process)) != Err(rustix::io::Errno::SRCH)
-            && fs::read_dir("/proc").is_ok_and(|all| all.flatten().any(is_worker))
-    }
-
-    /// Sends SIGTERM, and SIGKILL after `grace`.
-    pub fn stop(&mut self, grace: Duration) {
-        self.signal(Signal::TERM);
-        let began = Instant::now();
-        while began.elapsed() < grace && (matches!(self.process.try_wait(), Ok(None)) || self.has_running_processes()) {
-            std::thread::sleep(POLL_INTERVAL);
-        }
-        if self.has_group {
-            self.signal(Signal::KILL);
-        }
-        let _ = self.process.kill().and_then(|()| self.process.wait());
+        Some(ended.and_then(|status| outcome_of(exit_code_of(status))))
     }
 
     fn signal(&self, signal: Signal) {
@@ -88,4 +52,19 @@ impl Child {
         // The program may have ended already.
         let _ = if self.has_group { kill_process_group(pid, signal) } else { kill_process(pid, signal) };
     }
+}
+
+/// The error has the exit code that sh uses for "not found" or "not executable".
+pub fn cannot_run(program: &str, error: &io::Error) -> CommandError {
+    let exit_code = if error.kind() == io::ErrorKind::NotFound { 127 } else { 126 };
+    Kind::Other.because(format!("cannot run {program}: {error}")).with_exit_code(exit_code)
+}
+
+/// The exit code that sh would report.
+pub fn exit_code_of(status: ExitStatus) -> u8 {
+    status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0)) as u8
+}
+
+pub fn outcome_of(exit_code: u8) -> Outcome {
+    if exit_code == 0 { Ok(()) } else { Err(CommandError::silent(exit_code)) }
 }

@@ -4,7 +4,7 @@
 //! The lock passes to the next contender when our session expires, so the program must have stopped by then.
 //! The holder therefore keeps sending a `check` operation, which a quorum must confirm. A ping would not do, because a
 //! partitioned server still answers pings. The deadlines below are fractions of the session timeout, counted from when
-//! the last confirmed check was sent.
+//! the last confirmed check was sent. The job's guard enforces them, so they also hold while the shell is suspended.
 //!
 //! ```text
 //!   check sent ----- 1/6: next check ----- 2/3: SIGTERM ----- 5/6: SIGKILL ----- 1: the session may expire
@@ -12,17 +12,20 @@
 
 use std::time::{Duration, Instant};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use ringkeeper_client::{ANY_VERSION, Change, Client, Done, Error, Lifetime, NewNode, Pending, Refusal, State};
+use ringkeeper_sys::clock;
+use ringkeeper_wire::base::{self, ErrorCode, SessionId};
 
-use super::child::Child;
 use super::context::Shell;
 use super::failure::Kind;
+use super::job::{self, Deadlines, Job};
+use super::lock_names::{Library, Name, Purpose};
 use super::output::{Cell, note};
 use super::signals::{self, SignalGuard};
 use super::watch::{Events, reconnect};
 use super::{batch, paths, text};
-use crate::error::{Explain, Outcome};
+use crate::error::{CommandError, Explain, Outcome};
 
 #[derive(Debug, Args)]
 pub struct Lock {
@@ -40,18 +43,12 @@ pub struct Claim {
     /// The holder's name, as other clients see it [default: host name and process id]
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
-    /// Name the lock znode as this library does, to share the lock with its clients
-    #[arg(long, value_enum, default_value_t = Library::Curator, value_name = "LIBRARY")]
-    like: Library,
+    /// Name the lock znode exactly as this library does [default: a name that Curator, kazoo and the Go client all see]
+    #[arg(long, value_enum, value_name = "LIBRARY")]
+    like: Option<Library>,
     /// The program to run; gets RINGKEEPER_PATH and RINGKEEPER_FENCE (the fencing token) in its environment
     #[arg(last = true, required = true)]
     program: Vec<String>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Library {
-    Curator,
-    Kazoo,
 }
 
 enum End {
@@ -67,7 +64,7 @@ pub fn lock(shell: &Shell, args: &Lock) -> Outcome {
         return Ok(());
     }
     let _signal_guard = SignalGuard::all();
-    let mut contender = Contender::new(Client::connect_in_order(&shell.options)?, &path, &args.claim, "lock-");
+    let mut contender = Contender::new(Client::connect_in_order(&shell.options)?, &path, &args.claim, Purpose::Lock);
     match contender.run(args.wait.map(|wait| Instant::now() + wait))? {
         End::Program(outcome) => outcome,
         End::Lost(why) => {
@@ -84,7 +81,7 @@ pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
     let _signal_guard = SignalGuard::all();
     let mut client = Client::connect_in_order(&shell.options)?;
     loop {
-        let why = match Contender::new(client, &path, claim, "latch-").run(None) {
+        let why = match Contender::new(client, &path, claim, Purpose::Election).run(None) {
             Ok(End::Program(outcome)) => return outcome,
             Ok(End::Lost(why)) => why,
             Err(failure) if failure.is(Kind::Connection) => failure.sentence(),
@@ -114,19 +111,15 @@ struct Contender<'a> {
     events: Events,
     parent: &'a str,
     claim: &'a Claim,
-    /// The unique name of its znode, without the sequence number. It identifies the znode if the create's reply is
-    /// lost.
-    prefix: String,
+    purpose: Purpose,
+    /// The unique name of its latest create. It identifies the znode if the create's reply is lost.
+    name: Option<Name>,
     has_reported_wait: bool,
 }
 
 impl<'a> Contender<'a> {
-    fn new(client: Client, parent: &'a str, claim: &'a Claim, curator_word: &str) -> Contender<'a> {
-        let prefix = match claim.like {
-            Library::Curator => format!("_c_{}-{curator_word}", text::unique_name()),
-            Library::Kazoo => text::unique_name().replace('-', "") + "__lock__",
-        };
-        Contender { events: Events::of(&client), client, parent, claim, prefix, has_reported_wait: false }
+    fn new(client: Client, parent: &'a str, claim: &'a Claim, purpose: Purpose) -> Contender<'a> {
+        Contender { events: Events::of(&client), client, parent, claim, purpose, name: None, has_reported_wait: false }
     }
 
     /// Waits for the lock, at most until `deadline`, and then runs the program.
@@ -158,14 +151,24 @@ impl<'a> Contender<'a> {
 
     /// Joins the queue, and watches the preceding znode. Returns the path of this contender's znode, and the name of
     /// the holder if another client holds the lock.
-    fn join_and_watch(&self) -> Outcome<(String, Option<String>)> {
-        let Contender { client, parent, .. } = self;
+    fn join_and_watch(&mut self) -> Outcome<(String, Option<String>)> {
+        let parent = self.parent;
         loop {
+            signals::check()?;
+            let client = &self.client;
             client.sync(parent).wait().about(parent)?;
-            let names = queue(client.children(parent, false).found().about(parent)?.unwrap_or_default().0);
+            let Some((children, _)) = client.children(parent, false).found().about(parent)? else {
+                self.create_parent()?;
+                continue;
+            };
+            let names = queue(children);
             let path = |at: usize| paths::join(parent, &names[at]);
-            match names.iter().position(|name| name.starts_with(&self.prefix)) {
-                None => self.join()?,
+            match self.name.as_ref().and_then(|own| names.iter().position(|name| name.starts_with(&own.prefix))) {
+                None => self.join(&names)?,
+                Some(at) if self.name.as_ref().is_some_and(|own| !own.is_in_place(&names, at)) => {
+                    client.delete(&path(at), ANY_VERSION).found().about(path(at))?;
+                    self.fail_if_ahead_of_counter(&names[at + 1..])?;
+                }
                 Some(0) => return Ok((path(0), None)),
                 Some(at) if client.get(&path(at - 1), true).found().about(path(at - 1))?.is_some() => {
                     let id =
@@ -181,22 +184,41 @@ impl<'a> Contender<'a> {
         }
     }
 
-    fn join(&self) -> Outcome {
+    fn create_parent(&self) -> Outcome {
+        // If the chroot itself is missing, retries cannot help.
+        self.client.stat("/", false).wait().about("/")?;
+        batch::make_parents(&self.client, &paths::join(self.parent, "child"))
+    }
+
+    /// Creates this contender's znode behind those of `queue`.
+    fn join(&mut self, queue: &[String]) -> Outcome {
         let id = self.claim.id.clone().unwrap_or_else(|| format!("{} pid {}", text::host_name(), std::process::id()));
-        let path = paths::join(self.parent, &self.prefix);
-        batch::make_parents(&self.client, &path)?;
+        let name = self.name.insert(Name::choose(queue, self.purpose, self.claim.like).about(self.parent)?);
+        let path = paths::join(self.parent, &name.prefix);
         let node = NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..NewNode::new(&path, id.as_bytes()) };
-        match self.client.create(node).found().about(self.parent)? {
-            Some(created) if created.strip_prefix(&path).is_some_and(has_overflowed) => {
-                Err(Kind::Other.because(format!(
-                    "the sequence numbers below {} have overflowed; delete that znode while nobody holds the lock",
-                    self.parent
-                )))
+        let exhausted = "it has no sequence numbers left, so delete it while nobody holds the lock";
+        match self.client.create(node).found() {
+            Ok(Some(created)) if created.strip_prefix(&path).is_some_and(has_overflowed) => {
+                Err(Kind::Other.because(exhausted))
             }
-            Some(_) => Ok(()),
-            // The create failed with NoNode. Usually the parent was an empty container znode, and the server has just
-            // deleted it, so the caller retries. If the chroot itself is missing, retries cannot help, so fail.
-            None => self.client.stat("/", false).wait().about("/").map(drop),
+            // `None`: the parent was an empty container znode, and the server has just deleted it. The caller retries.
+            Ok(_) => Ok(()),
+            Err(error @ Error::Refused(ErrorCode::BadArguments)) => {
+                Err(CommandError::from(error).hint(&format!("either the server's tree is full, or {exhausted}")))
+            }
+            Err(error) => Err(error.into()),
+        }
+        .about(self.parent)
+    }
+
+    /// A persistent znode with a number that the server has not given yet would spoil the rank of every new name.
+    fn fail_if_ahead_of_counter(&self, behind: &[String]) -> Outcome {
+        let Some(last) = behind.last().map(|name| paths::join(self.parent, name)) else { return Ok(()) };
+        match self.client.stat(&last, false).found().about(&last)? {
+            Some(stat) if stat.ephemeral_owner == SessionId::NONE => {
+                Err(Kind::Other.because(format!("{last} is named like a contender, but is not ephemeral; delete it")))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -209,45 +231,49 @@ impl<'a> Contender<'a> {
         let timeout = self.client.status().timeout;
         // The fencing token is the czxid, which grows from holder to holder. The watch reports a deletion of the znode.
         let fencing_token = self.client.stat(own_path, true).wait().about(own_path)?.czxid.0.to_string();
+        let timeout_ms = timeout.as_millis() as u64;
+        let deadlines =
+            |sent: base::Instant| Deadlines::new(sent.plus_ms(timeout_ms * 2 / 3), sent.plus_ms(timeout_ms * 5 / 6));
         let mut confirmed_check_sent_at = loop {
-            let sent = Instant::now();
+            let sent = clock::mono();
             self.check(own_path).wait().about(own_path)?.map_err(|refusal| refusal.error).about(own_path)?;
             signals::check()?;
             // A slow answer would leave the program almost no time before SIGTERM is due, so check again.
-            if sent.elapsed() < timeout / 2 {
+            if clock::mono().millis_since(sent) < timeout_ms / 2 {
                 break sent;
             }
         };
-        let mut child =
-            Child::start(&self.claim.program, &[("RINGKEEPER_PATH", own_path), ("RINGKEEPER_FENCE", &fencing_token)])?;
+        let variables = [("RINGKEEPER_PATH", own_path), ("RINGKEEPER_FENCE", &fencing_token)];
+        let mut job = Job::start(&self.claim.program, &variables, deadlines(confirmed_check_sent_at))?;
         // The check in flight, and when it was sent.
         let mut check_in_flight = None;
         let why = loop {
             let has_event = self.events.poll().is_some();
-            if confirmed_check_sent_at.elapsed() > timeout * 2 / 3 {
-                break "no quorum has confirmed the session in time".to_owned();
+            match job.poll() {
+                Some(job::End::Program(outcome)) => return Ok(End::Program(outcome)),
+                Some(job::End::Overdue) => break "no quorum has confirmed the session in time".to_owned(),
+                None => {}
             }
-            // Keep the lock until the program's child processes have exited too.
-            if let Some(outcome) = child.poll_exit().filter(|_| !child.has_running_processes()) {
-                return Ok(End::Program(outcome));
-            }
-            if check_in_flight.is_none() && (has_event || confirmed_check_sent_at.elapsed() > timeout / 6) {
-                check_in_flight = Some((Instant::now(), self.check(own_path)));
+            let now = clock::mono();
+            if has_event || check_in_flight.is_none() && now.millis_since(confirmed_check_sent_at) > timeout_ms / 6 {
+                check_in_flight = Some((now, self.check(own_path)));
             }
             let Some((sent, check)) = check_in_flight.take() else { continue };
             match check.wait_for(Duration::ZERO) {
                 None => check_in_flight = Some((sent, check)),
-                Some(Ok(Ok(_))) => confirmed_check_sent_at = sent,
+                Some(Ok(Ok(_))) => {
+                    confirmed_check_sent_at = sent;
+                    job.extend(deadlines(sent));
+                }
+                // Another client may already hold the lock, so the job gets no time to clean up: dropping it kills it.
                 Some(Ok(Err(Refusal { error, .. })) | Err(error @ Error::Expired)) => {
                     break format!("{own_path}: {error}");
                 }
-                // The connection was lost. Retry until the deadline for SIGTERM.
+                // The connection was lost. Retry until the job is overdue.
                 Some(Err(_)) => {}
             }
         };
-        // SIGTERM now. SIGKILL follows after 1/6 of the timeout, or sooner if the 5/6 deadline comes first.
-        child.stop((timeout * 5 / 6).saturating_sub(confirmed_check_sent_at.elapsed()).min(timeout / 6));
         // If the user has interrupted the shell, report a final result, so that `elect` does not rejoin the election.
-        Ok(if child.user_asked_to_stop { End::Program(Err(Kind::Lock.because(why))) } else { End::Lost(why) })
+        Ok(if job.user_asked_to_stop { End::Program(Err(Kind::Lock.because(why))) } else { End::Lost(why) })
     }
 }

@@ -15,6 +15,7 @@
 //!   prompt.rs, complete.rs   the terminal           server_info.rs  what servers know of their clients
 //!   past.rs      --at: znodes from the history      zkcli_hints.rs  hints for zkCli.sh's commands
 //!   java_login.rs  a SASL login from a JAAS file    path_rates.rs  the load of each path, for top
+//!   job/         the program of lock and elect      lock_names.rs  their znodes' names
 //!
 //!   zkcli/, zkserver.rs, zkcleanup.rs, installation.rs   Apache's scripts
 //! ```
@@ -31,7 +32,9 @@ mod edit;
 pub(crate) mod failure;
 mod installation;
 mod java_login;
+mod job;
 mod lock;
+mod lock_names;
 pub(crate) mod output;
 mod past;
 mod path_rates;
@@ -62,6 +65,7 @@ use context::Shell;
 use installation::Installation;
 
 use crate::error::Outcome;
+pub use job::run_as_guard;
 pub use signals::with_interrupt_message;
 pub use zkcli_hints::with_zkcli_hint;
 

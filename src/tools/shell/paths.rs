@@ -41,9 +41,11 @@ pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(at, _)| &path[..at])
 }
 
-/// The ten digits at the end of a sequential znode's name.
+pub const SEQUENCE_DIGITS: usize = 10;
+
+/// The number at the end of a sequential znode's name.
 pub fn sequence(name: &str) -> Option<u32> {
-    name.get(name.len().checked_sub(10)?..)?.parse().ok()
+    name.get(name.len().checked_sub(SEQUENCE_DIGITS)?..)?.parse().ok()
 }
 
 #[cfg(test)]

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use libc::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
+use signal_hook::iterator::SignalsInfo;
+use signal_hook::iterator::exfiltrator::WithRawSiginfo;
 
 use crate::error::{CommandError, Outcome};
 
@@ -60,6 +62,11 @@ impl Drop for SignalGuard {
         // Discard a signal that nobody has checked for, so that it does not abort the next command.
         take();
     }
+}
+
+/// Also records each of these signals with its sender, from now until the result is dropped.
+pub fn with_senders() -> std::io::Result<SignalsInfo<WithRawSiginfo>> {
+    SignalsInfo::new([SIGINT, SIGTERM, SIGHUP].into_iter().filter(|signal| !is_ignored(*signal)))
 }
 
 /// From now on Ctrl-Z does nothing.
