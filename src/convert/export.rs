@@ -21,9 +21,7 @@ impl ExportOptions {
     /// Fails if Apache would not keep all of `tree`.
     fn check(self, tree: &Tree) -> Result<(), ConvertError> {
         match tree.ttl_znodes().next().filter(|_| !self.apache_keeps_ttl_znodes) {
-            Some(first) => {
-                Err(ConvertError::TtlZnodes { count: tree.ttl_znodes().count(), example: first.path().to_owned() })
-            }
+            Some(first) => Err(ConvertError::TtlZnodes { count: tree.ttl_count(), example: first.path().to_owned() }),
             None => Ok(()),
         }
     }

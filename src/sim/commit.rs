@@ -274,7 +274,7 @@ impl Commits {
         let age = wall_ms - node.mtime;
         let unused = match (node.is_container(), node.ttl()) {
             // The container has had a child.
-            (true, _) if node.cversion > 0 => true,
+            (true, _) if node.cversion != 0 => true,
             (true, _) => self.never_used_ms.is_some_and(|limit| age > limit),
             (_, Some(ttl)) => age > ttl,
             _ => false,

@@ -40,6 +40,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// The cversion in the transaction that creates a child. A counter that has overflowed never returns to 0.
+    pub fn next_cversion(&self) -> i32 {
+        if self.cversion < 0 { (self.cversion + 1).min(-2) } else { self.cversion.wrapping_add(1) }
+    }
+
     pub fn stat(&self) -> Stat {
         Stat {
             czxid: Zxid(self.czxid),
@@ -403,11 +408,12 @@ impl Model {
         if self.node(path).is_some() {
             return Err(format!("{path} exists already").into());
         }
-        if parent_cversion != parent.cversion.wrapping_add(1) {
+        if parent_cversion != parent.next_cversion() {
             return Err(format!("create {path} raises cversion {} to {parent_cversion}", parent.cversion).into());
         }
-        parent.cversion = parent_cversion;
-        parent.pzxid = zxid;
+        if parent_cversion.wrapping_sub(parent.cversion) > 0 {
+            (parent.cversion, parent.pzxid) = (parent_cversion, zxid);
+        }
         Rc::make_mut(&mut parent.children).insert(name.to_string());
         self.triggers.push(Trigger::Created(path.to_string(), node.acl.clone()));
         self.triggers.push(Trigger::ChildrenChanged(parent_path.to_string(), parent.acl.clone()));

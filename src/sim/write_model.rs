@@ -208,6 +208,10 @@ fn create(
     let parent = found(model, parent_path)?;
     require(parent, ids, Perms::CREATE)?;
     let sequential = matches!(flags, 2 | 3 | 6);
+    // Invariant 12: a sequence number is higher than all earlier ones of its parent.
+    if sequential && (parent.cversion < 0 || parent.cversion == i32::MAX) {
+        return Err(BAD_ARGUMENTS);
+    }
     let path = if sequential { format!("{path}{:010}", parent.cversion) } else { path.to_string() };
     if !valid(&path) {
         return Err(BAD_ARGUMENTS);
@@ -231,7 +235,7 @@ fn create(
         path: Cow::Owned(path),
         data: data.map(|bytes| Cow::Owned(bytes.to_vec())),
         acl: Cow::Owned(acl),
-        parent_cversion: parent.cversion.wrapping_add(1),
+        parent_cversion: parent.next_cversion(),
     })
 }
 

@@ -7,6 +7,7 @@ import urllib.request
 import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from uuid import uuid4
 
@@ -14,7 +15,7 @@ import pytest
 from fixture import Ensemble, Server, servers, wait_for
 
 # isort: split
-from client import wire
+from client import Refused, wire
 
 Start = Callable[..., Ensemble]
 Run = Callable[..., str]
@@ -87,20 +88,44 @@ def test_a_long_value_and_listing_warn_until_they_shrink(ensemble: Start, ringke
     await_alerts(server)
 
 
-def test_a_lock_is_refused_from_the_greatest_sequence_number_on(ensemble: Start, ringkeeper: Run, tmp_path: Path) -> None:
-    cluster = ensemble(1, start=False)
-    write_snapshot(tmp_path, {"/lock": (0, 2**31 - 2, 0)})
-    ringkeeper("import", tmp_path, "--data-dir", cluster[1].data)
-    lock = ["shell", "--server", with_consoles(cluster)[1].where, "lock", "/lock", "--", "echo", "granted"]
+@pytest.mark.parametrize("voters", [1, 3])
+def test_a_sequence_counter_never_wraps(ensemble: Start, ringkeeper: Run, tmp_path: Path, voters: int) -> None:
+    cluster = ensemble(voters, start=False)
+    counters = {"/lock": 2**31 - 2, "/multi": 2**31 - 2, "/plain": 2**31 - 2, "/half": 2**30,
+                "/wrapped": -2**31 + 5, "/around": -3, "/last": -1}
+    write_snapshot(tmp_path, {path: (0, counter, 0) for path, counter in counters.items()})
+    for member in cluster.members:
+        ringkeeper("import", tmp_path, "--data-dir", member.data)
+    leader = with_consoles(cluster).leader() if voters > 1 else with_consoles(cluster)[1]
+    lock = ["shell", "--server", cluster[1].where, "lock", "/lock", "--", "echo", "granted"]
     assert "granted" in ringkeeper(*lock)
-    for number in 2**31 - 1, -2**31:
-        said = ringkeeper(*lock, code=9)
-        assert "have overflowed" in said and "granted" not in said, number
+    said = ringkeeper(*lock, code=9)
+    assert "no sequence numbers left" in said and "granted" not in said
+    with cluster[1].connect() as client:
+        def sequential(parent: str) -> tuple[int, bytes]:
+            return wire.CREATE, wire.create(f"{parent}/n-", flags=wire.SEQUENTIAL)
+
+        with suppress(Refused):
+            client.multi(sequential("/multi"), sequential("/multi"))
+        assert client.children("/multi") == []
+        assert client.create("/multi/n-", flags=wire.SEQUENTIAL)[0] == "/multi/n-2147483646"
+        assert client.create("/half/n-", flags=wire.SEQUENTIAL)[0] == "/half/n-1073741824"
+        for parent in "/multi", "/plain", "/wrapped", "/around", "/last":
+            for _ in range(5):
+                client.create(f"{parent}/other")
+                client.delete(f"{parent}/other")
+                with pytest.raises(Refused, match="error -8"):
+                    client.create(f"{parent}/n-", flags=wire.SEQUENTIAL)
+        client.delete("/plain")
+        client.create("/plain")
+        assert client.create("/plain/n-", flags=wire.SEQUENTIAL)[0] == "/plain/n-0000000000"
+    lines = [line for line in leader.log.read_text().splitlines() if "RK4040" in line]
+    assert "/lock" in lines[0] and "delete the parent" in lines[0] and len(lines) < 20
 
 
 def test_imported_counters_warn_until_their_znodes_are_recreated(ensemble: Start, ringkeeper: Run, tmp_path: Path) -> None:
     cluster = ensemble(1, start=False)
-    near = {"/state": (1_800_000_000, 0, 0), "/locks": (0, 2**31 - 1, 0), "/acl": (0, 0, 2_000_000_000)}
+    near = {"/state": (1_800_000_000, 0, 0), "/locks": (0, 2**31 - 2, 0), "/acl": (0, 0, 2_000_000_000)}
     write_snapshot(tmp_path, {f"/n{number}": (1_700_000_000,) * 3 for number in range(20_000)} | near)
     ringkeeper("import", tmp_path, "--data-dir", cluster[1].data)
     server = with_consoles(cluster)[1]
@@ -111,7 +136,7 @@ def test_imported_counters_warn_until_their_znodes_are_recreated(ensemble: Start
     with server.connect() as client:
         client.create("/locks/one")
         client.delete("/locks/one")
-        assert "/locks has overflowed" in status(ringkeeper, server)
+        assert "/locks has no sequence numbers left" in status(ringkeeper, server)
         for path in near:
             client.delete(path)
             client.create(path)

@@ -127,7 +127,7 @@ pub fn differences(version: Option<Version>, config: &Config, lacks_admin_port: 
         ),
         (
             !is_set(config, "extendedTypesEnabled"),
-            "Clients may create TTL znodes, which Apache refuses. To refuse them, add extendedTypesEnabled=false.",
+            "Once no member runs Apache, clients may create TTL znodes. To refuse them, add extendedTypesEnabled=false.",
         ),
     ];
     let ignored = config.effective.iter().filter(|it| it.place.is_some()).filter_map(|setting| {

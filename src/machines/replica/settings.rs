@@ -35,6 +35,8 @@ pub struct ReplicaSettings {
     pub backlog_bytes_max: usize,
     /// `None` if Apache members accept the same sizes as this server.
     pub apache_limits: Option<ApacheLimits>,
+    /// An Apache member with this configuration keeps TTL znodes (`extendedTypesEnabled=true`).
+    pub apache_keeps_ttl_znodes: bool,
 }
 
 /// The size limits of an Apache member with this configuration. Apache ignores `jute.maxbuffer` in zoo.cfg.

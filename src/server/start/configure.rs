@@ -486,6 +486,7 @@ pub(super) fn replica_settings(config: &Config, shard_count: u16) -> replica::Re
         // A learner's synchronization may fill only half of its link's queue.
         backlog_bytes_max: peer_output_bytes_max(config) / 2,
         apache_limits: apache_limits(config),
+        apache_keeps_ttl_znodes: config.znode.apache_keeps_ttl_znodes(),
     }
 }
 

@@ -104,6 +104,7 @@ impl<M: Machine> Cluster<M> {
             },
             settings: ReplicaSettings {
                 apache_limits: None,
+                apache_keeps_ttl_znodes: true,
                 base: settings,
                 tree_limit: match self.is_sabotaged(Sabotage::TreeWithoutLimit) {
                     true => TreeLimit::NONE,

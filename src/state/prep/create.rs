@@ -11,7 +11,7 @@ use ringkeeper_wire::codec::txn::{CreateKind, Txn};
 
 use super::{Prep, missing, parent_of};
 use crate::tree::acl::normalise;
-use crate::tree::{TTL_MAX_MS, ZnodeKind, is_dead_limit_path};
+use crate::tree::{Node, TTL_MAX_MS, Tree, ZnodeKind, is_dead_limit_path};
 
 /// The meaning of the flags (ZK: CreateMode).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +40,7 @@ impl CreateMode {
 impl Prep<'_> {
     pub(super) fn create<'a>(&self, request: &CreateRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         let mode = CreateMode::from_flags(request.flags).ok_or(ErrorCode::BadArguments)?;
-        if mode.ttl && !self.rules.extended_types {
+        if mode.ttl && (!self.rules.extended_types || self.withholds_ttl) {
             return Err(ErrorCode::Unimplemented);
         }
         match request.ttl {
@@ -63,7 +63,11 @@ impl Prep<'_> {
         // The number of children ever created under this parent, which is the next sequence number.
         let creation_count = parent.stored_cversion();
         let path = if mode.sequential {
-            Cow::Owned(format!("{}{}", request.path, sequence_suffix(creation_count)))
+            if is_exhausted(creation_count) {
+                return Err(ErrorCode::BadArguments);
+            }
+            // Ten digits, as Java's `%010d` (parity ZN-24).
+            Cow::Owned(format!("{}{creation_count:010}", request.path))
         } else {
             request.path.clone()
         };
@@ -93,15 +97,31 @@ impl Prep<'_> {
             path,
             data: request.data.map(Cow::Borrowed),
             acl,
-            parent_cversion: creation_count.wrapping_add(1),
+            parent_cversion: count_after_create(creation_count),
         })
     }
 }
 
-/// The suffix of a sequential znode: the number of creations in its parent, ten characters wide with the sign
-/// (parity ZN-24, ZN-26; `%010d` in Java).
-fn sequence_suffix(creation_count: i32) -> String {
-    format!("{creation_count:010}")
+/// Whether a parent with this count of creations has no sequence number left. A later number would be negative, and a
+/// lock would take its znode for the first in line. `i32::MAX` is not used either, because Apache gives it repeatedly.
+fn is_exhausted(creation_count: i32) -> bool {
+    !(0..i32::MAX).contains(&creation_count)
+}
+
+/// Creates without a sequence number still work under an exhausted parent. The count continues through the negative
+/// numbers, because a parent's pzxid advances only with its count. It stops before -1, which in a transaction means
+/// "add one", so it never returns to the numbers that were used.
+fn count_after_create(creation_count: i32) -> i32 {
+    match creation_count {
+        -2 | -1 => -2,
+        count => count.wrapping_add(1),
+    }
+}
+
+/// The parent of a sequential create, if it has no sequence number left.
+pub fn exhausted_parent<'t>(tree: &'t Tree, request: &CreateRequest<'_>) -> Option<Node<'t>> {
+    let parent = tree.get_parent(parent_of(&request.path).ok()?)?;
+    (is_sequential(request.flags) && is_exhausted(parent.stored_cversion())).then_some(parent)
 }
 
 #[cfg(test)]
@@ -109,11 +129,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sequence_numbers_are_ten_wide_and_overflow_as_javas_do() {
-        assert_eq!(sequence_suffix(7), "0000000007");
-        assert_eq!(sequence_suffix(i32::MAX), "2147483647");
-        assert_eq!(sequence_suffix(i32::MIN), "-2147483648");
-        assert_eq!(sequence_suffix(-1), "-000000001");
+    fn an_exhausted_counter_stays_exhausted() {
+        assert!(!is_exhausted(0) && !is_exhausted(i32::MAX - 1));
+        for count in [i32::MAX, i32::MIN, -3, -2, -1] {
+            let next = count_after_create(count);
+            assert!(is_exhausted(count) && is_exhausted(next) && next != -1, "{count}");
+        }
     }
 
     #[test]

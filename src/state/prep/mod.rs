@@ -6,6 +6,7 @@
 mod create;
 mod extension;
 
+pub use create::exhausted_parent;
 pub(crate) use create::is_sequential;
 
 use std::borrow::Cow;
@@ -38,6 +39,8 @@ pub struct Prep<'j> {
     pub ids: &'j [Id],
     /// Whether the client's session may own an ephemeral; if not, the error code for the client.
     pub ephemerals: Result<(), ErrorCode>,
+    /// TTL znodes are refused although the rules allow them, because a member might not keep them.
+    pub withholds_ttl: bool,
 }
 
 impl Prep<'_> {

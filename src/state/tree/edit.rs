@@ -298,8 +298,9 @@ impl Tree {
                 self.ephemerals.entry(session).or_default().insert(slot);
                 self.ephemeral_count += 1;
             }
-            ZnodeKind::Container | ZnodeKind::Ttl(_) => {
+            kind @ (ZnodeKind::Container | ZnodeKind::Ttl(_)) => {
                 self.containers_and_ttls.insert(slot);
+                self.ttl_count += usize::from(kind != ZnodeKind::Container);
             }
         }
     }
@@ -321,8 +322,9 @@ impl Tree {
                 }
                 self.ephemeral_count -= 1;
             }
-            ZnodeKind::Container | ZnodeKind::Ttl(_) => {
+            kind @ (ZnodeKind::Container | ZnodeKind::Ttl(_)) => {
                 self.containers_and_ttls.remove(&slot);
+                self.ttl_count -= usize::from(kind != ZnodeKind::Container);
             }
         }
     }

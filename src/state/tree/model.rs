@@ -200,6 +200,7 @@ impl Model {
             }
         }
         assert_eq!(tree.approximate_data_size(), bytes as u64);
+        assert_eq!(tree.ttl_count(), tree.ttl_znodes().count());
         assert_eq!(tree.ephemeral_count(), owners.values().map(Vec::len).sum::<usize>());
         assert!(tree.sessions_with_ephemerals().eq(owners.keys().copied()));
         for (session, paths) in owners {

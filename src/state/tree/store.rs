@@ -36,6 +36,7 @@ pub struct Tree {
     pub(super) ephemeral_count: usize,
     /// The slots of containers and TTL znodes, which the server checks periodically for deletion.
     pub(super) containers_and_ttls: BTreeSet<u32>,
+    pub(super) ttl_count: usize,
     /// Paths with a limits node; only the replica's tree keeps them.
     pub(super) quotas: BTreeSet<Box<str>>,
     /// Bytes of all paths and data.
@@ -77,6 +78,7 @@ impl Tree {
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
             containers_and_ttls: BTreeSet::new(),
+            ttl_count: 0,
             quotas: BTreeSet::new(),
             bytes: 0,
             long_values: LongValues::default(),
@@ -121,6 +123,7 @@ impl Tree {
             ephemerals: self.ephemerals.clone(),
             ephemeral_count: self.ephemeral_count,
             containers_and_ttls: self.containers_and_ttls.clone(),
+            ttl_count: self.ttl_count,
             quotas: BTreeSet::new(),
             bytes: self.bytes,
             long_values: self.long_values.clone(),
@@ -311,6 +314,10 @@ impl Tree {
     /// it.
     pub fn removables(&self, from: u32) -> impl Iterator<Item = (u32, Node<'_>)> {
         self.containers_and_ttls.range(from..).map(|slot| (slot + 1, self.node_at(*slot)))
+    }
+
+    pub fn ttl_count(&self) -> usize {
+        self.ttl_count
     }
 
     /// The TTL znodes, in no particular order.

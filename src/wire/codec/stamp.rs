@@ -59,6 +59,12 @@ const LIST_AT: usize = 40;
 /// The length of FOLLOWERINFO without a stamp.
 const INFO_BYTES: usize = 20;
 
+/// The bytes that follow the list of servers in a notification.
+fn behind_list(payload: &[u8]) -> Option<&[u8]> {
+    let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
+    rest.get(u32::from_be_bytes(*length) as usize..)
+}
+
 impl Stamp {
     pub fn of(identity: Option<Identity>) -> Stamp {
         Stamp { identity, disputed: None }
@@ -66,9 +72,12 @@ impl Stamp {
 
     /// Writes nothing for an empty stamp.
     pub fn put(self, out: &mut Vec<u8>) {
-        if self == Stamp::default() {
-            return;
+        if self != Stamp::default() {
+            self.put_even_if_empty(out);
         }
+    }
+
+    fn put_even_if_empty(self, out: &mut Vec<u8>) {
         out.extend_from_slice(MAGIC);
         let w = &mut Writer(out);
         w.i64(self.identity.map_or(0, |it| it.id.0.get() as i64));
@@ -95,17 +104,19 @@ impl Stamp {
     /// Returns the stamp of an election notification, and the bytes after the stamp. `payload` excludes the frame's
     /// length field. The stamp follows the list of servers.
     pub fn of_notification(payload: &[u8]) -> (Stamp, &[u8]) {
-        let behind_list = || {
-            let (length, rest) = payload.get(LIST_AT..)?.split_first_chunk()?;
-            rest.get(u32::from_be_bytes(*length) as usize..)
-        };
-        Stamp::split(behind_list().unwrap_or_default())
+        Stamp::split(behind_list(payload).unwrap_or_default())
     }
 
-    /// Appends this stamp to a framed notification, and updates the frame's length.
+    /// Whether an election notification has ringkeeper's fields, even if its stamp is empty.
+    pub fn is_in_notification(payload: &[u8]) -> bool {
+        behind_list(payload).is_some_and(|rest| !rest.is_empty())
+    }
+
+    /// Appends this stamp to a framed notification, and updates the frame's length. An empty stamp is appended too,
+    /// because it shows that the sender is not Apache.
     pub fn on_notification(self, notification: &[u8]) -> Vec<u8> {
         let mut stamped = notification.to_vec();
-        self.put(&mut stamped);
+        self.put_even_if_empty(&mut stamped);
         let length = (stamped.len() - super::frame::LENGTH_BYTES) as u32;
         stamped[..super::frame::LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         stamped
@@ -137,7 +148,10 @@ mod tests {
         let stamped = stamp.on_notification(&plain.encode());
         let payload = vote::cut(&stamped).unwrap().unwrap().0;
         assert_eq!((Notification::decode(payload), Stamp::of_notification(payload).0), (Ok(plain.clone()), stamp));
-        assert_eq!(Stamp::default().on_notification(&plain.encode()), plain.encode());
+        let (bare, empty) = (plain.encode(), Stamp::default().on_notification(&plain.encode()));
+        let [bare, empty] = [&bare[..], &empty[..]].map(|framed| vote::cut(framed).unwrap().unwrap().0);
+        assert_eq!(Stamp::of_notification(empty), (Stamp::default(), &[][..]));
+        assert!(Stamp::is_in_notification(empty) && !Stamp::is_in_notification(bare));
         assert!((0..payload.len()).all(|length| Stamp::of_notification(&payload[..length]).0 == Stamp::default()));
 
         let info = LearnerInfo { server: ServerId(3), protocol_version: 0x10000, config_version: 7 };

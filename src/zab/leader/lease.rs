@@ -110,6 +110,18 @@ impl Leader {
         &self.peers
     }
 
+    /// The ability of a member when it was last seen.
+    pub fn ability_of(&self, server: ServerId) -> Ability {
+        self.peers.of(server)
+    }
+
+    /// Records that a member runs Apache, although its link has not shown that.
+    pub fn note_apache(&mut self, server: ServerId) {
+        if self.views.lists(server) {
+            self.peers.note(server, Ability::PlainZab);
+        }
+    }
+
     /// From now on the next leader may rely on the touches that this one relays.
     pub fn on_touches_relayed(&mut self) {
         self.lease.relays_touches = true;

@@ -285,6 +285,16 @@ impl Learners {
         self.links.get(&link).is_some_and(|link| link.is_stamped)
     }
 
+    /// Whether anything on this link has shown that the learner runs ringkeeper.
+    pub fn shows_ringkeeper(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.is_stamped || link.reports.ability() > Ability::PlainZab)
+    }
+
+    /// Whether this learner, or an observer that it feeds, is known to have no lease support.
+    pub fn is_mixed(&self, link: LinkId) -> bool {
+        self.links.get(&link).is_some_and(|link| link.reports.is_mixed())
+    }
+
     /// Whether `server` is a synchronized learner.
     pub fn has_live(&self, server: ServerId) -> bool {
         self.links.values().any(|link| link.server == server && link.stage == LinkStage::Live)

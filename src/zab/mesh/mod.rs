@@ -33,7 +33,7 @@ use bytes::Bytes;
 use ringkeeper_wire::base::{Instant, LinkId, PeerAddress, ServerId, Throttle};
 use ringkeeper_wire::codec::Malformed;
 use ringkeeper_wire::codec::stamp::{Identity, Stamp};
-use ringkeeper_wire::codec::vote::{self, Notification, Preamble, PreambleVersion};
+use ringkeeper_wire::codec::vote::{self, Notification, PeerState, Preamble, PreambleVersion};
 use ringkeeper_wire::marks::mark;
 
 use self::peer::{ElectionLink, Peer};
@@ -376,11 +376,16 @@ impl Mesh {
                     if let Some(theirs) = stamp.foreign_to(own) {
                         return self.reject_foreign(from, link, theirs, now, ids, out);
                     }
+                    let decoded = Notification::decode(payload);
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
                         peer.is_unstamped = is_unstamped;
+                        // Release 0.7 sends no stamp from an empty disk, but looks for a leader in round 0 then.
+                        let is_newcomer = |it: &Notification| it.state == PeerState::Looking && it.election_epoch == 0;
+                        peer.is_ringkeeper =
+                            Some(Stamp::is_in_notification(payload) || decoded.as_ref().is_ok_and(is_newcomer));
                     }
-                    match Notification::decode(payload) {
+                    match decoded {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),
                         Err(fault) => decode_error = Some(fault),
                     }

@@ -17,6 +17,7 @@ mod lineage;
 mod multi;
 mod order;
 mod reaper;
+mod refusals;
 mod removals;
 mod restoring;
 mod sessions;
@@ -46,7 +47,7 @@ use ringkeeper_state::journal::{BatchId, DiskNews, Journal, JournalPosition};
 use ringkeeper_state::mail::ToReplica;
 use ringkeeper_state::tree::Tree;
 use ringkeeper_state::writers::Recorder;
-use ringkeeper_wire::base::{Now, Throttle, Zxid};
+use ringkeeper_wire::base::{Now, ServerId, Throttle, Zxid};
 use ringkeeper_wire::codec::Chunks;
 pub use sessions::MOVE_XID;
 use sessions::Sessions;
@@ -77,6 +78,8 @@ pub struct Core {
     pub is_tree_damaged: Arc<AtomicBool>,
     /// This leader knows that its tree is wrong, so its transactions carry no digest.
     pub withholds_digests: bool,
+    /// A member that may run Apache without support for TTL znodes. This leader creates none while there is one.
+    pub possible_apache: Option<ServerId>,
     pub zxids: Zxids,
     pub sessions: Sessions,
     pub storage: Storage,
@@ -96,6 +99,7 @@ pub struct Core {
     removals: Removals,
     /// Limits the log lines about refused requests.
     refusal_log: Throttle,
+    refused_creates_log: refusals::RefusedCreatesLog,
 }
 
 /// The last transaction at each stage of the write path.
@@ -147,9 +151,11 @@ impl Core {
             capacity: Capacity::new(settings.shard_count),
             telemetry: Telemetry::new(settings.shard_count, now),
             refusal_log: Throttle::new(1, 10_000),
+            refused_creates_log: Default::default(),
             tree: state.tree,
             is_tree_damaged: Arc::default(),
             withholds_digests: false,
+            possible_apache: None,
             settings,
         }
     }

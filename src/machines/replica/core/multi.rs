@@ -58,10 +58,10 @@ impl Core {
         // The memory limit applies only to the state after the last operation.
         let (weight_max, mut overflow_index) = (self.capacity.weight_max(&self.tree), None);
         'ops: for (index, op) in ops.iter().enumerate() {
-            let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
+            let prep = self.prep(&submit.ids, ephemerals);
             let first_txn_index = txns.len();
             if let Err(code) = prepare(&prep, op, &mut txns) {
-                self.count_if_quota_exceeded(code, submit, index);
+                self.on_invalid_write(code, submit, index, now);
                 failed_op = Some((index, code));
                 break;
             }

@@ -9,11 +9,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Entry, Submit, ToShard, written};
 use ringkeeper_state::prep::{Prep, RemovalRoom};
 use ringkeeper_state::tree::PREFETCHED;
-use ringkeeper_wire::base::{ErrorCode, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid, path};
+use ringkeeper_wire::base::{ErrorCode, Id, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
 use ringkeeper_wire::codec::request::{MultiOp, Request};
@@ -62,25 +61,22 @@ impl Core {
                 self.refuse(submit, ErrorCode::Unimplemented, now)
             }
             Request::Reconfig(_) => self.refuse(submit, ErrorCode::ReconfigDisabled, now),
-            request => {
-                let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &submit.ids, ephemerals };
-                match prep.prepare(&request) {
-                    Some(Ok(txn))
-                        if self.capacity.has_capacity_for(&mut self.tree, &self.zxids, &txn, submit.session, now) =>
-                    {
-                        self.propose_one(submit, txn, now)
-                    }
-                    Some(Ok(_)) => {
-                        let code = self.capacity.on_tree_full(submit.session, now);
-                        self.refuse(submit, code, now);
-                    }
-                    Some(Err(code)) => {
-                        self.count_if_quota_exceeded(code, submit, 0);
-                        self.refuse(submit, code, now);
-                    }
-                    None => self.refuse(submit, ErrorCode::Unimplemented, now),
+            request => match self.prep(&submit.ids, ephemerals).prepare(&request) {
+                Some(Ok(txn))
+                    if self.capacity.has_capacity_for(&mut self.tree, &self.zxids, &txn, submit.session, now) =>
+                {
+                    self.propose_one(submit, txn, now)
                 }
-            }
+                Some(Ok(_)) => {
+                    let code = self.capacity.on_tree_full(submit.session, now);
+                    self.refuse(submit, code, now);
+                }
+                Some(Err(code)) => {
+                    self.on_invalid_write(code, submit, 0, now);
+                    self.refuse(submit, code, now);
+                }
+                None => self.refuse(submit, ErrorCode::Unimplemented, now),
+            },
         }
     }
 
@@ -209,20 +205,11 @@ impl Core {
         }
     }
 
-    /// Counts a write that validation has failed with `code`, if a quota is the cause. `index` is the failed operation
-    /// of a multi.
-    pub(super) fn count_if_quota_exceeded(&mut self, code: ErrorCode, submit: &Submit, index: usize) {
-        if code != ErrorCode::QuotaExceeded {
-            return;
-        }
-        let mut record = Reader::new(&submit.body);
-        let write = match submit.op {
-            OpCode::Multi => Write::decode_multi(record).map(|mut ops| ops.swap_remove(index)),
-            op => Write::decode(op.code(), &mut record),
-        };
-        if let Ok(write) = write {
-            self.telemetry.metrics.quota_exceeded(path::namespace(Action::of_write(&write).1));
-        }
+    /// Validates the requests of a client with these identities against the replica's tree.
+    #[inline(always)]
+    pub fn prep<'a>(&'a self, ids: &'a [Id], ephemerals: Result<(), ErrorCode>) -> Prep<'a> {
+        let withholds_ttl = self.possible_apache.is_some();
+        Prep { tree: &self.tree, rules: &self.settings.rules, ids, ephemerals, withholds_ttl }
     }
 
     /// Refuses a write. It consumes a zxid and is logged like any other, without a digest (parity ZN-65).
@@ -264,7 +251,7 @@ impl Core {
     /// Deletes containers and TTL nodes that nobody uses, a few at a time.
     pub fn delete_expired_containers_and_ttls(&mut self, now: Now) {
         for path in self.reaper.due(&self.tree, self.settings.znodes_at_once, now) {
-            let prep = Prep { tree: &self.tree, rules: &self.settings.rules, ids: &[], ephemerals: Ok(()) };
+            let prep = self.prep(&[], Ok(()));
             // The znode is checked again: it may have got a child since the scan.
             if let Ok(Txn::Delete { .. }) = prep.delete_container(&path) {
                 // A znode whose path exceeds the current record limit stays until the limit is raised again.

@@ -79,8 +79,8 @@ fn is_due(node: &Node<'_>, wall: WallMs, never_used_ms: Option<i64>) -> bool {
     let age_ms = wall.0.saturating_sub(node.znode().mtime().0);
     node.num_children() == 0
         && match node.kind() {
-            // A cversion above 0 shows that the container has had a child.
-            ZnodeKind::Container if node.stored_cversion() > 0 => true,
+            // A cversion other than 0 shows that the container has had a child.
+            ZnodeKind::Container if node.stored_cversion() != 0 => true,
             ZnodeKind::Container => never_used_ms.is_some_and(|limit_ms| age_ms > limit_ms),
             ZnodeKind::Ttl(ttl_ms) => ttl_ms != 0 && age_ms > ttl_ms,
             ZnodeKind::Persistent | ZnodeKind::Ephemeral(_) => false,

@@ -36,6 +36,8 @@ pub struct Tuning {
     pub hold_ms: u64,
     /// The packet size limits of Apache members, if they are below this server's limits.
     pub apache_limits: Option<ApacheLimits>,
+    /// An Apache member with this configuration keeps TTL znodes (`extendedTypesEnabled=true`).
+    pub apache_keeps_ttl_znodes: bool,
     /// Followers with at least this round-trip time commit without waiting for COMMIT (rule C5). `None` disables that.
     pub early_commit_from_us: Option<u64>,
     /// The most bytes that may be queued for one link.
@@ -55,6 +57,7 @@ impl Ensemble {
             tuning: Tuning {
                 hold_ms: limits::ELECTION_HOLD_MS,
                 apache_limits: None,
+                apache_keeps_ttl_znodes: false,
                 early_commit_from_us: None,
                 backlog_bytes_max: limits::BACKLOG_BYTES_MAX,
             },

@@ -45,6 +45,7 @@ mod reconfig;
 mod report;
 mod role;
 mod steps;
+mod ttl;
 mod write_path;
 mod writers;
 mod wrong_trees;
@@ -154,6 +155,7 @@ impl Member {
         self.ensemble.tuning = Tuning {
             hold_ms: settings.election_hold_ms,
             apache_limits: settings.apache_limits,
+            apache_keeps_ttl_znodes: settings.apache_keeps_ttl_znodes,
             early_commit_from_us: settings.early_commit_from_us,
             backlog_bytes_max: settings.backlog_bytes_max,
         };

@@ -144,6 +144,7 @@ impl Member {
         if !serves && self.clients.service() == Service::Everybody {
             self.clients.give_up_hold("this server leads, and leaderServes is off", &mut self.epoch_change, cx);
         }
+        self.ensemble.review_ttl_creates(leader, cx.core);
         // Decide whether to advertise ClickHouse Keeper's write operations, before clients connect.
         keeper::tick(leader, &mut self.clients, &mut self.epoch_change, cx);
         self.clients.serve(if serves { Service::Everybody } else { Service::Nobody }, cx);
@@ -188,6 +189,9 @@ impl Member {
                 }
             }
             MasterEffect::Sync { link, server, peer: learner_last } => {
+                if !self.admit_beside_ttl_znodes(link, server, learner_last, cx) {
+                    return;
+                }
                 if self.ensemble.settings.view.members.contains_key(&server) {
                     self.diagnostics.rejoins.on_joined(server, cx.now.mono);
                 }

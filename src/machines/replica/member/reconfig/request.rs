@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use ringkeeper_state::mail::Submit;
-use ringkeeper_state::prep::Prep;
 use ringkeeper_wire::base::{Epoch, ErrorCode, Origin, SessionId};
 use ringkeeper_wire::codec::request::ReconfigRequest;
 use ringkeeper_wire::codec::{Reader, request};
@@ -49,7 +48,7 @@ impl LeadHandler<'_> {
                 return Outcome::Answered;
             }
         };
-        let prep = Prep { tree: &core.tree, rules: &core.settings.rules, ids: &submit.ids, ephemerals: Ok(()) };
+        let prep = core.prep(&submit.ids, Ok(()));
         let has_quorum = self.leader.has_quorum_in(&next);
         let txn = match prep.reconfig(next.to_text()) {
             Ok(_) if !has_quorum => return Outcome::LacksQuorum(next),

@@ -1,0 +1,98 @@
+//! Keeps TTL znodes away from Apache members, unless `extendedTypesEnabled=true` is set (quorum 26).
+//!
+//! Without that setting, Apache stores a TTL znode as an ephemeral of an unknown session. When it starts to lead, it
+//! deletes that znode from its own tree only. Two rules prevent this:
+//!
+//! - The leader creates no TTL znode while a member may run Apache.
+//! - A server does not synchronize an Apache learner that would get its first TTL znode in this way. That learner then
+//!   lacks committed transactions, so it cannot win an election either.
+//!
+//! The second rule covers what the first cannot know: an absent member may return as Apache.
+
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_zab::sessions::Ability;
+use ringkeeper_zab::{Leader, Learners};
+
+use super::Member;
+use super::ensemble::Ensemble;
+use super::events::Context;
+use super::role::Role;
+use crate::replica::core::Core;
+
+/// The reason in the log for a learner that is refused.
+const WOULD_DELETE_TTL_ZNODES: &str = "the learner runs Apache ZooKeeper, which deletes TTL znodes unless \
+     extendedTypesEnabled=true; add that line to zoo.cfg on every member, or delete the TTL znodes";
+
+impl Member {
+    /// Returns whether a learner whose data ends at `last` may be synchronized. Otherwise closes its link.
+    pub(super) fn admit_beside_ttl_znodes(
+        &mut self,
+        link: LinkId,
+        server: ServerId,
+        last: Zxid,
+        cx: &mut Context<'_>,
+    ) -> bool {
+        let Some(learners) = self.role.learners() else { return true };
+        let is_refused = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
+        if is_refused {
+            cx.steps.master(|out| learners.drop_link(link, WOULD_DELETE_TTL_ZNODES, out));
+        }
+        if let Role::Leading(leader) = &mut self.role {
+            if is_refused {
+                leader.note_apache(server);
+            }
+            self.ensemble.review_ttl_creates(leader, cx.core);
+        }
+        !is_refused
+    }
+}
+
+impl Ensemble {
+    /// Decides whether TTL znodes may be created. Call before a learner gets data, and before the first write.
+    pub fn review_ttl_creates(&self, leader: &Leader, core: &mut Core) {
+        core.possible_apache =
+            if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, &core.tree) };
+    }
+
+    /// A member that is not known to run ringkeeper.
+    fn possible_apache(&self, leader: &Leader, tree: &Tree) -> Option<ServerId> {
+        let (learners, mesh) = (leader.learners(), self.voting.mesh());
+        let is_doubtful_link = |(link, server): &(LinkId, ServerId)| {
+            learners.is_mixed(*link) || !(learners.shows_ringkeeper(*link) || mesh.is_ringkeeper(*server) == Some(true))
+        };
+        if let Some((_, server)) = learners.servers().find(is_doubtful_link) {
+            return Some(server);
+        }
+        let is_absent = |id: &ServerId| *id != self.settings.me && learners.servers().all(|(_, linked)| linked != *id);
+        let is_doubtful = |id: &ServerId| match (mesh.is_ringkeeper(*id), leader.ability_of(*id)) {
+            (Some(true), _) => false,
+            // Nothing is known, as after a restart. If TTL znodes exist, the member was not Apache when they were
+            // created, or has the setting as a flag. An observer of an observer master never connects to the leader.
+            (None, Ability::Unknown) => {
+                let may_have_master = self.settings.observer_master_port.is_some() && !self.settings.view.is_voter(*id);
+                tree.ttl_count() == 0 && !may_have_master
+            }
+            (_, ability) => ability <= Ability::PlainZab,
+        };
+        self.settings.view.members.keys().copied().filter(is_absent).find(is_doubtful)
+    }
+
+    /// Whether synchronizing this learner, whose data ends at `last`, would give Apache its first TTL znode.
+    ///
+    /// An Apache member that already has one is admitted. Refusing it would not keep it from leading, and it usually
+    /// has the setting as a JVM flag, which no other member can see.
+    fn would_pass_ttl_znodes_to_apache(
+        &self,
+        learners: &Learners,
+        (link, server): (LinkId, ServerId),
+        last: Zxid,
+        tree: &Tree,
+    ) -> bool {
+        !self.tuning.apache_keeps_ttl_znodes
+            && tree.ttl_count() > 0
+            && !learners.shows_ringkeeper(link)
+            && self.voting.mesh().is_ringkeeper(server) == Some(false)
+            && tree.ttl_znodes().all(|node| node.stat().czxid > last)
+    }
+}
