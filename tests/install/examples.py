@@ -19,6 +19,7 @@ PROMPT = re.compile(r" *\$ ")
 CHANGING = [
     r"\d{4}-\d\d-\d\d[T ][\d:.]+(Z|\+0000| UTC)?",
     r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}",
+    r"(?<=_)[0-9a-f]{32}(?=_)",
     # A new ensemble agrees on its identity a moment after it has begun to serve.
     r"an unidentified ensemble|ensemble [0-9a-f]{16}",
     r"\b0x[0-9a-f]+\b",
