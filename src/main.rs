@@ -179,9 +179,6 @@ fn check_config(args: &CheckArgs) -> Outcome<ExitCode> {
 
 fn import(args: &ImportArgs) -> Outcome {
     let log_dir = args.apache_log_dir.as_deref();
-    if let Some(pid) = cli::adopt::pid_using_data(&[&args.apache_dir, log_dir.unwrap_or(&args.apache_dir)]) {
-        errln!("Warning: a running server (process {pid}) has the source open. Its later writes will be missing.");
-    }
     let (trust_empty, ignore_digest) = (args.trust_empty, args.ignore_digest);
     let options = ringkeeper_convert::ImportOptions { trust_empty, ignore_digest, ..Default::default() };
     let server_files = ServerFiles::of_data(&args.data_dir, args.data_log_dir.as_ref().unwrap_or(&args.data_dir));
@@ -206,12 +203,11 @@ fn export(args: &ExportArgs) -> Outcome {
             .map_err(|error| ringkeeper_convert::ConvertError::Refused(error.to_string()))?;
         let dirs = ringkeeper_server::DataDirs::new(&args.data_dir, log_dir);
         let options = ringkeeper_convert::ExportOptions { apache_keeps_ttl_znodes: args.extended_types_enabled };
-        ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)
+        let report = ringkeeper_convert::export(&args.data_dir, &dirs, &args.apache_dir, options, progress)?;
+        // The destination may be a container's volume, on which Apache now has the newest data.
+        ringkeeper_convert::blocker::remove(&args.apache_dir.join(ringkeeper_sys::layout::APACHE)).map(|()| report)
     })
-    .map_err(|error| match error.code() {
-        Some("RK2320") => error.hint("then repeat this command with --extended-types-enabled"),
-        _ => error,
-    })
+    .map_err(cli::with_ttl_hint)
 }
 
 fn bench(mut command: BenchCommand) -> Outcome {

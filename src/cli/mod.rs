@@ -23,6 +23,15 @@ mod tests;
 pub mod tune;
 
 pub use args::{Cli, Command};
+use ringkeeper_tools::error::CommandError;
+
+/// Adds to a refused export the flag with which the operator confirms that Apache keeps TTL znodes.
+pub fn with_ttl_hint(error: CommandError) -> CommandError {
+    match error.code() {
+        Some("RK2320") => error.hint("then repeat this command with --extended-types-enabled"),
+        _ => error,
+    }
+}
 
 /// A random password or secret: 24 bytes as hexadecimal digits.
 fn new_secret() -> String {

@@ -3,11 +3,17 @@
 //! Apache treats most damage as the end of the file, and goes on with the next one: transactions are lost. This reader
 //! requires contiguous zxids, also across files. A bad record is a torn tail only if no good one follows it.
 
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use ringkeeper_wire::base::{Epoch, Zxid};
 use ringkeeper_wire::codec::txn::{self, Entry};
+use rustix::fs::SeekFrom;
+use rustix::io::Errno;
 
+use super::apache_snapshot::FIELD_BYTES_MAX;
 use super::{ConvertError, io_error};
 
 const MAGIC: u32 = 0x5a4b_4c47;
@@ -26,6 +32,48 @@ pub(super) struct Replayed {
     pub remarks: Vec<String>,
 }
 
+/// A log without the zeros that Apache has preallocated at its end, which can be far larger than the memory.
+struct Written {
+    /// The file up to its last byte that is not zero, but at least its header. A record never ends with a zero.
+    bytes: Vec<u8>,
+    /// The offset of data that follows more zeros than a record can hold. `bytes` then ends before those zeros.
+    stray: Option<u64>,
+}
+
+impl Written {
+    fn read(path: &Path) -> io::Result<Written> {
+        const CHUNK_BYTES: usize = 1 << 16;
+        static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+        let (file, mut buffer) = (File::open(path)?, vec![0; CHUNK_BYTES]);
+        let (mut offset, mut end, mut stray) = (0, FILE_HEADER_BYTES as u64, None);
+        while stray.is_none() {
+            // Skip the holes of a sparse file. A file system that cannot find them is read to its end.
+            offset = match rustix::fs::seek(&file, SeekFrom::Data(offset)) {
+                Err(Errno::NXIO) => break,
+                found => found.unwrap_or(offset),
+            };
+            let length = file.read_at(&mut buffer, offset)?;
+            let chunk = &buffer[..length];
+            match chunk {
+                [] => break,
+                _ if chunk == &ZEROS[..length] => {}
+                _ if offset.saturating_sub(end) > FIELD_BYTES_MAX as u64 => {
+                    stray = chunk.iter().position(|byte| *byte != 0).map(|first| offset + first as u64);
+                }
+                _ => {
+                    end = end.max(offset + chunk.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1))
+                }
+            }
+            offset += length as u64;
+        }
+        rustix::fs::seek(&file, SeekFrom::Start(0))?;
+        let mut bytes = Vec::new();
+        bytes.try_reserve_exact(end as usize)?;
+        file.take(end).read_to_end(&mut bytes)?;
+        Ok(Written { bytes, stray })
+    }
+}
+
 /// Calls `apply` for every record newer than `snapshot`, in order. `files` lists the logs, oldest first, each with the
 /// zxid in its file name.
 pub(super) fn replay<E: std::fmt::Display>(
@@ -39,8 +87,8 @@ pub(super) fn replay<E: std::fmt::Display>(
     let mut previous: Option<(Zxid, Vec<u8>)> = None;
     for (index, (_, path)) in files.iter().enumerate().skip(first) {
         let is_newest = index + 1 == files.len();
-        let bytes = std::fs::read(path).map_err(io_error(path))?;
-        if is_newest && (bytes.len() < FILE_HEADER_BYTES || bytes.iter().all(|byte| *byte == 0)) {
+        let Written { bytes, stray } = Written::read(path).map_err(io_error(path))?;
+        if is_newest && stray.is_none() && (bytes.len() < FILE_HEADER_BYTES || bytes.iter().all(|byte| *byte == 0)) {
             replayed
                 .remarks
                 .push(format!("{} is empty, probably because of a crash just after its creation", path.display()));
@@ -74,7 +122,7 @@ pub(super) fn replay<E: std::fmt::Display>(
             previous = Some((zxid, payload.to_vec()));
             offset = end;
         }
-        if let Some(remark) = check_tail(path, &bytes, offset)? {
+        if let Some(remark) = check_tail(path, &bytes, offset, stray)? {
             replayed.has_torn_tail = is_newest;
             replayed.remarks.push(remark);
         }
@@ -84,7 +132,7 @@ pub(super) fn replay<E: std::fmt::Display>(
 
 /// Calls `visit` for every transaction of one file, up to its end or the first damaged record.
 pub fn each_apache_transaction(path: &Path, mut visit: impl FnMut(&Entry<'_>)) -> Result<(), ConvertError> {
-    let bytes = std::fs::read(path).map_err(io_error(path))?;
+    let Written { bytes, stray } = Written::read(path).map_err(io_error(path))?;
     if bytes.is_empty() {
         return Ok(());
     }
@@ -95,7 +143,7 @@ pub fn each_apache_transaction(path: &Path, mut visit: impl FnMut(&Entry<'_>)) -
         visit(&txn::decode(payload).map_err(|error| damage(error.to_string()))?);
         offset = end;
     }
-    check_tail(path, &bytes, offset).map(drop)
+    check_tail(path, &bytes, offset, stray).map(drop)
 }
 
 fn check_header(path: &Path, bytes: &[u8]) -> Result<(), ConvertError> {
@@ -126,10 +174,14 @@ fn record_at(bytes: &[u8], offset: usize) -> Option<(&[u8], usize)> {
 /// Checks the rest of a file, when there is no good record at `offset`. There are three cases:
 ///
 /// - Only zeros follow. This is Apache's preallocated space, and the result is `None`.
-/// - A good record follows later. The file is damaged, which is an error.
+/// - A good record follows later, or [`Written::stray`] data. The file is damaged, which is an error.
 /// - Otherwise the last record is torn, and the result is a remark for the operator. [`replay`] still checks that the
 ///   next file continues the zxids.
-fn check_tail(path: &Path, bytes: &[u8], offset: usize) -> Result<Option<String>, ConvertError> {
+fn check_tail(path: &Path, bytes: &[u8], offset: usize, stray: Option<u64>) -> Result<Option<String>, ConvertError> {
+    if let Some(stray) = stray {
+        let what = format!("the records end here, though more data follows at {stray}");
+        return Err(ConvertError::Bad { path: path.into(), offset: offset as u64, what });
+    }
     let tail = &bytes[offset..];
     if tail.iter().all(|byte| *byte == 0) {
         return Ok(None);
@@ -200,6 +252,28 @@ mod tests {
         let mut zeros = file.clone();
         zeros.resize(5000, 0);
         assert_eq!(replayed(&[zeros], Zxid::ZERO), Ok((vec![0x1_0000_0001], 0)));
+    }
+
+    #[test]
+    fn a_zero_tail_is_not_loaded_but_data_behind_it_is_damage() {
+        const TAIL_BYTES: u64 = 64 << 30;
+        let (log, records) = (tempfile::NamedTempFile::new().unwrap(), bytes(&(HEADER.to_owned() + CREATE_SESSION)));
+        let read = || {
+            let mut count = 0;
+            let result = each_apache_transaction(log.path(), |_| count += 1);
+            (count, result.map_err(|error| error.to_string()))
+        };
+        // Apache extends a log by writing one zero at its new end. A copy can have real zeros instead of a hole.
+        log.as_file().write_all_at(&[records.clone(), vec![0; 200_000]].concat(), 0).unwrap();
+        log.as_file().write_all_at(&[0], TAIL_BYTES).unwrap();
+        assert_eq!(Written::read(log.path()).unwrap().bytes, records);
+        assert_eq!(read(), (1, Ok(())));
+        for offset in [TAIL_BYTES / 2, 100_000] {
+            log.as_file().write_all_at(&records[FILE_HEADER_BYTES..], offset).unwrap();
+            let (count, result) = read();
+            assert!(count == 1 && result.as_ref().is_err_and(|why| why.contains("follows at")), "{result:?}");
+            log.as_file().set_len(offset).unwrap();
+        }
     }
 
     #[test]

@@ -47,7 +47,17 @@ struct LastApacheTxn {
 /// File names, file times and the saved zxid usually decide. If they do not, ringkeeper's journal is replayed through
 /// `media`. Without `media`, the result in that case is [`Beside::Unknown`].
 pub fn compare_histories(data_dir: &Path, data_log_dir: &Path, media: Option<&dyn BootMedia>) -> Beside {
-    let Some(apache_last) = LastApacheTxn::find(data_dir, data_log_dir) else { return Beside::Nothing };
+    compare(data_dir, data_log_dir, data_log_dir, media)
+}
+
+/// As [`compare_histories`], for an Apache whose `dataLogDir` may differ from ringkeeper's.
+pub(super) fn compare(
+    data_dir: &Path,
+    data_log_dir: &Path,
+    apache_log_dir: &Path,
+    media: Option<&dyn BootMedia>,
+) -> Beside {
+    let Some(apache_last) = LastApacheTxn::find(data_dir, apache_log_dir) else { return Beside::Nothing };
     let dirs = [data_dir.join(OURS), data_log_dir.join(OURS)];
     let Ok(snapshots) = files::numbered(&dirs[0], "snapshot") else { return Beside::Unknown };
     let has_journal = Contents::of(&dirs[1]).journal;

@@ -6,6 +6,7 @@ use std::path::Path;
 use ringkeeper_machines::replica::{BootError, BootMedia, Inventory, Rebuilt, rebuild, verify_journal};
 use ringkeeper_state::snapshot;
 use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::Zxid;
 
 use super::{ConvertError, Progress, Report, apache_snapshot, files, tree_rules};
 
@@ -74,8 +75,11 @@ pub fn export(
     let Rebuilt { state, snapshot, position } =
         rebuild(media, &inventory, tree_rules(), None, 1, on_record).map_err(unreadable)?;
     verify_journal(media, &progress_files, &inventory, &position).map_err(unreadable)?;
-    let snapshot_zxid =
-        snapshot.ok_or_else(|| ConvertError::Refused(format!("{}: no snapshot", ringkeeper_dir.display())))?;
+    // A member of a new ensemble has no snapshot at first. Its journal then begins with the first write.
+    if snapshot.is_none() && inventory.segments.is_empty() {
+        return Err(ConvertError::Refused(format!("{}: no snapshot", ringkeeper_dir.display())));
+    }
+    let snapshot_zxid = snapshot.unwrap_or(Zxid::ZERO);
     options.check(&state.tree)?;
     let skipped = inventory.snapshots.iter().filter(|zxid| **zxid > snapshot_zxid);
     let mut remarks: Vec<_> =
@@ -92,7 +96,7 @@ pub fn export(
         file.finish()
     })?;
     Ok(Report {
-        source_snapshot: ringkeeper_dir.join(snapshot::file_name(snapshot_zxid)),
+        source_snapshot: snapshot.map(|zxid| ringkeeper_dir.join(snapshot::file_name(zxid))).unwrap_or(ringkeeper_dir),
         snapshot_zxid,
         replayed: position.replayed,
         last_zxid: state.zxid,

@@ -4,12 +4,21 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use ringkeeper_sys::durable::{self, Draft};
 use ringkeeper_sys::layout::lock_folder;
 pub use ringkeeper_sys::layout::{APACHE, OURS};
 
-use super::{ConvertError, io_error};
+use super::{ConvertError, blocker, io_error};
+
+/// A file in `version-2` whose modification time shows when a container gave the directory back to Apache.
+pub(crate) const GIVEN_BACK: &str = "given-back";
+
+/// When a file was last changed, if that can be read.
+pub(crate) fn modified(file: &Path) -> Option<SystemTime> {
+    file.metadata().and_then(|it| it.modified()).ok()
+}
 
 /// The sorted names in a directory; none if the directory does not exist.
 pub fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
@@ -27,13 +36,13 @@ pub fn names(dir: &Path) -> Result<Vec<String>, ConvertError> {
 }
 
 /// The files of one kind (`log`, `journal`, `snapshot`) with their numbers, oldest first. Files with other names are
-/// ignored.
+/// ignored, and so is the [blocker].
 pub fn numbered(dir: &Path, kind: &str) -> Result<Vec<(i64, PathBuf)>, ConvertError> {
     let mut files: Vec<(i64, PathBuf)> = names(dir)?
         .into_iter()
         .filter_map(|name| {
             let mut parts = name.split('.');
-            let is_kind = parts.next() == Some(kind);
+            let is_kind = parts.next() == Some(kind) && name != blocker::NAME;
             let zxid = i64::from_str_radix(parts.next()?, 16).ok()?;
             is_kind.then(|| (zxid, dir.join(&name)))
         })

@@ -13,7 +13,9 @@ use ringkeeper_wire::base::{Epoch, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::txn::{DIGEST_VERSION, Entry, Txn};
 
 use super::apache_snapshot::{self, ApacheSnapshot};
-use super::{ConvertError, Progress, Report, apache_log, beside, files, io_error, refused, tree_rules};
+use super::{
+    ConvertError, Progress, Report, apache_log, beside, blocker, files, io_error, refused, running, tree_rules,
+};
 
 /// For a session whose timeout is lost: the longest that ZooKeeper grants by default.
 const UNKNOWN_TIMEOUT_MS: i32 = 40_000;
@@ -36,6 +38,7 @@ impl Default for ImportOptions {
 }
 
 /// Imports `apache_dir` (a dataDir or its `version-2`) into `data_dir`, which must not contain data yet.
+/// Apache must be stopped.
 ///
 /// `apache_log_dir` is Apache's dataLogDir, and `data_log_dir` is ringkeeper's. `None` means that there is no separate
 /// directory for logs. `report_progress` gets a line of progress every two seconds.
@@ -57,8 +60,10 @@ pub fn import(
         layout::refuse_inner_folder(data_dir, "--data-dir").map_err(refused)?;
     }
     refuse_if_used(&ringkeeper_dir, &data_log_dir.join(files::OURS))?;
-    check_logs(apache_dir, apache_log_dir)?;
-    let (state, report) = load_and_replay(apache_dir, apache_log_dir, options, &mut Progress::new(report_progress))?;
+    let (state, report) = running::while_stopped(apache_dir, apache_log_dir.unwrap_or(apache_dir), || {
+        check_logs(apache_dir, apache_log_dir)?;
+        load_and_replay(apache_dir, apache_log_dir, options, &mut Progress::new(report_progress))
+    })?;
     let head = SnapshotHead {
         zxid: report.last_zxid,
         // If no transaction was replayed, the time of the import is the only known bound on the state's time.
@@ -91,6 +96,9 @@ fn check_logs(apache_dir: &Path, apache_log_dir: Option<&Path>) -> Result<(), Co
     if let Some(named) = apache_log_dir {
         named.read_dir().map_err(io_error(named))?;
     }
+    for dir in apache_log_dir.into_iter().chain([apache_dir]) {
+        blocker::refuse_outdated(&files::apache_dir(dir))?;
+    }
     // An operator who passes the snapshot directory as the log directory confirms that no logs exist elsewhere.
     if !apache_log_dir.is_some_and(|named| is_same_directory(&files::apache_dir(named), &files::apache_dir(apache_dir)))
     {
@@ -100,7 +108,7 @@ fn check_logs(apache_dir: &Path, apache_log_dir: Option<&Path>) -> Result<(), Co
     Ok(())
 }
 
-/// Reads and checks Apache's data as [`import()`] does, and writes nothing.
+/// Reads and checks Apache's data as [`import()`] does, and writes nothing. Apache may be running.
 pub fn rehearse_import(
     dir: &Path,
     log_dir: &Path,
@@ -167,11 +175,12 @@ fn load_and_replay(
     let mut state = Replay::new(snapshot_zxid, snapshot, options.ignore_digest);
     // An empty tree is exact, so compare digests from the start. Zxids alone would not reveal a lost end of an epoch.
     state.compares_digests |= begins_empty;
-    state.compare_if_exact(snapshot_zxid).map_err(refused)?;
+    state.compare_with_snapshot(snapshot_zxid);
     let replayed = apache_log::replay(&logs, snapshot_zxid, |entry| {
         progress.step(|| format!("replayed up to zxid {}", entry.header.zxid));
         state.apply(entry)
     })?;
+    state.finish_comparing().map_err(|mismatch| refused(format!("{}: {mismatch}", source.display())))?;
     remarks.extend(replayed.remarks);
     remarks.append(&mut state.remarks);
     for (_, copy) in &copies {
@@ -262,20 +271,32 @@ fn check_log_copy(copy: &Path, last: Zxid) -> Result<String, ConvertError> {
     Ok(format!("{} is a copy with nothing new in it, and is left out", copy.display()))
 }
 
-/// Refuses a server's snapshots without its logs, because the import would lose the latest writes.
+/// Whether a server has used the snapshots in `apache_dir`, so that its logs may have later writes.
 ///
 /// An export or a backup consists of one snapshot and needs no logs. A server's directory is recognized by having
-/// several snapshots, or only the empty snapshot of its first start.
+/// several snapshots, or only the empty snapshot of its first start. In a directory that a container has given back,
+/// any later file shows that Apache has run.
+pub fn needs_logs(apache_dir: &Path) -> Result<bool, ConvertError> {
+    let folder = files::apache_dir(apache_dir);
+    if let Some(given_back) = files::modified(&folder.join(files::GIVEN_BACK)) {
+        let is_later = |file: PathBuf| file.is_file() && files::modified(&file) > Some(given_back);
+        return Ok(files::names(&folder)?.iter().any(|name| is_later(folder.join(name))));
+    }
+    let [snapshots, _] = files::without_copies(&folder, "snapshot")?;
+    Ok(matches!(snapshots[..], [(0, _)] | [_, _, ..]))
+}
+
+/// Refuses a server's snapshots without its logs, because the import would lose the latest writes.
 pub(super) fn refuse_without_logs(apache_dir: &Path, log_dir: Option<&Path>, remedy: &str) -> Result<(), ConvertError> {
     let (folder, log_folder) = (files::apache_dir(apache_dir), files::apache_dir(log_dir.unwrap_or(apache_dir)));
     let [snapshots, _] = files::without_copies(&folder, "snapshot")?;
-    let is_server_directory = matches!(snapshots[..], [(0, _)] | [_, _, ..]);
     // A server that never had a write has no logs, and that is fine. Such a server has created `version-2` in its
-    // dataLogDir, and each of its snapshots is at the start of an epoch (counter 0).
+    // dataLogDir, and each of its snapshots is at the start of an epoch (counter 0), except one that it was given.
+    let given = usize::from(folder.join(files::GIVEN_BACK).exists());
     let is_unused = log_dir.is_some()
         && log_folder.ends_with(files::APACHE)
-        && snapshots.iter().all(|(zxid, _)| Zxid(*zxid).counter() == 0);
-    if is_server_directory && !is_unused && files::numbered(&log_folder, "log")?.is_empty() {
+        && snapshots.iter().skip(given).all(|(zxid, _)| Zxid(*zxid).counter() == 0);
+    if needs_logs(apache_dir)? && !is_unused && files::numbered(&log_folder, "log")?.is_empty() {
         return Err(ConvertError::Refused(format!(
             "{} has no logs, and the snapshots in {} lack the newest writes: {remedy}",
             log_folder.display(),
@@ -357,6 +378,10 @@ struct Replay {
     /// has no usable digest, because it is then unknown when the tree stops being fuzzy. Also false after an ignored
     /// mismatch.
     compares_digests: bool,
+    /// The tree has differed from Apache's at the zxid of the snapshot's digest, and at every record since. That need
+    /// not be damage: Apache updates that digest only after it has applied a transaction, so the snapshot can hold all
+    /// or part of the next one. The first record whose digest matches proves the tree right.
+    provisional_mismatch: Option<DigestMismatch>,
     /// The digest in the last record.
     logged_digest: Option<i64>,
     ignore_digest: bool,
@@ -374,6 +399,7 @@ impl Replay {
             last_time: WallMs(0),
             pending_digest,
             compares_digests: pending_digest.is_some(),
+            provisional_mismatch: None,
             logged_digest: None,
             ignore_digest,
             remarks: Vec::new(),
@@ -401,7 +427,7 @@ impl Replay {
         self.last_time = self.last_time.max(entry.header.time);
         self.logged_digest = entry.digest.map(|digest| digest.tree);
         let was_exact = self.compares_digests && self.pending_digest.is_none();
-        self.compare_if_exact(entry.header.zxid)?;
+        self.compare_with_snapshot(entry.header.zxid);
         match entry.digest {
             Some(digest) if was_exact && digest.version == DIGEST_VERSION => self.compare_digest(digest.tree),
             _ => Ok(()),
@@ -409,22 +435,31 @@ impl Replay {
     }
 
     /// If `zxid` is that of the snapshot's digest, compares the tree with this digest.
-    fn compare_if_exact(&mut self, zxid: Zxid) -> Result<(), DigestMismatch> {
-        match self.pending_digest {
-            Some((at, digest)) if at == zxid => {
-                self.pending_digest = None;
-                self.compare_digest(digest)
-            }
-            _ => Ok(()),
+    fn compare_with_snapshot(&mut self, zxid: Zxid) {
+        if let Some((_, digest)) = self.pending_digest.take_if(|(at, _)| *at == zxid) {
+            self.provisional_mismatch = self.mismatch(digest);
         }
     }
 
-    fn compare_digest(&mut self, expected: i64) -> Result<(), DigestMismatch> {
+    fn mismatch(&self, expected: i64) -> Option<DigestMismatch> {
         let digest = self.tree.digest();
-        if digest == expected {
-            return Ok(());
+        (digest != expected).then_some(DigestMismatch { digest, expected })
+    }
+
+    fn compare_digest(&mut self, expected: i64) -> Result<(), DigestMismatch> {
+        match self.mismatch(expected) {
+            Some(mismatch) if self.provisional_mismatch.is_none() => return self.refuse_or_ignore(mismatch),
+            mismatch => self.provisional_mismatch = mismatch,
         }
-        let mismatch = DigestMismatch { digest, expected };
+        Ok(())
+    }
+
+    /// Fails if the logs have ended before the tree matched Apache's.
+    fn finish_comparing(&mut self) -> Result<(), DigestMismatch> {
+        self.provisional_mismatch.take().map_or(Ok(()), |mismatch| self.refuse_or_ignore(mismatch))
+    }
+
+    fn refuse_or_ignore(&mut self, mismatch: DigestMismatch) -> Result<(), DigestMismatch> {
         if !self.ignore_digest {
             return Err(mismatch);
         }

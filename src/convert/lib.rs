@@ -11,10 +11,12 @@ mod apache_log;
 mod apache_snapshot;
 pub mod backup;
 pub mod beside;
+pub mod blocker;
 mod compression;
 mod export;
 pub mod files;
 mod import;
+pub mod running;
 mod take_over;
 
 use std::hash::RandomState;
@@ -25,10 +27,12 @@ pub use apache_log::each_apache_transaction;
 pub use apache_snapshot::{backup_bytes, read_backup_within, write_backup};
 pub use compression::is_packed;
 pub use export::{ExportOptions, check_export, export};
-pub use import::{ImportOptions, import, read_apache, read_apache_snapshot, rehearse_import, write_snapshot};
+pub use import::{
+    ImportOptions, import, needs_logs, read_apache, read_apache_snapshot, rehearse_import, write_snapshot,
+};
 use ringkeeper_state::tree::TreeRules;
 use ringkeeper_wire::base::{HashSecret, Zxid};
-pub use take_over::{Holdings, take_over, take_over_with};
+pub use take_over::{Holdings, TakeOver, Volume, give_back, take_over};
 
 /// The rules for reading znodes. Extended types are on by default, because TTL znodes are refused without them.
 pub fn tree_rules() -> TreeRules {
@@ -40,6 +44,12 @@ pub fn tree_rules() -> TreeRules {
 pub enum ConvertError {
     #[error("{path}: {error}")]
     Io { path: PathBuf, error: std::io::Error },
+    /// An import would miss the writes that Apache accepts later.
+    #[error("{dir}: {sign}. Stop it first, or its later writes are lost")]
+    ApacheRuns { dir: PathBuf, sign: running::Running },
+    /// The source has the [blocker].
+    #[error("{blocker} shows that ringkeeper has replaced this server, so Apache's files lack the later writes")]
+    Outdated { blocker: PathBuf },
     /// A file is damaged. `offset` is in (uncompressed) bytes from its start.
     #[error("{path} at offset {offset}: {what}")]
     Bad { path: PathBuf, offset: u64, what: String },
@@ -59,6 +69,8 @@ impl ConvertError {
     pub fn code(&self) -> &'static str {
         match self {
             ConvertError::Io { .. } => "RK2301",
+            ConvertError::ApacheRuns { .. } => "RK2310",
+            ConvertError::Outdated { .. } => "RK2311",
             ConvertError::Bad { .. } => "RK2302",
             ConvertError::Refused(_) => "RK2303",
             ConvertError::TtlZnodes { .. } => "RK2320",

@@ -8,8 +8,11 @@ pub mod cached_file;
 pub mod clock;
 pub mod durable;
 #[allow(unsafe_code)]
+pub mod file_lease;
+#[allow(unsafe_code)]
 pub mod gssapi;
 pub mod layout;
+pub mod mounts;
 pub mod output;
 pub mod priority;
 #[allow(unsafe_code)]

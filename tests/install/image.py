@@ -109,12 +109,22 @@ def a_mounted_configuration_wins_and_apaches_volume_is_taken_over():
             expect(client.get("/old")[0] == found, f"the znode is not {found}")
             client.set("/old", written)
         stop("heir")
-    shutil.copytree(release.only("data/version-2.imported-*", folder), folder / "data/version-2")
+    shutil.copytree(release.only("data/version-2.imported-*", folder), folder / "data/version-2", dirs_exist_ok=True)
     start("heir", "-p2184:2999", *flags, ZOO_PORT_NUMBER=2000)
     healthy("heir")
     with connected("127.0.0.1:2184") as client:
         expect(client.get("/old")[0] == b"newest", "Apache's old files count again")
     stop("heir")
+
+
+def only_the_data_volume_is_named():
+    image()
+    for version in range(2):
+        start("single", "-p2186:2181", "-vsingle:/data")
+        healthy("single")
+        with connected("127.0.0.1:2186") as client:
+            client.set("/", b"", version)
+        podman("rm", "-fv", "single")
 
 
 def a_mounted_access_file_is_enforced_and_reloaded():
@@ -170,5 +180,6 @@ def three_pods_are_killed_emptied_and_rolled():
 
 def checks():
     return named(as_the_manual_says, with_the_official_variables_and_dockers_answer_to_io_uring, with_bitnamis_variables,
-                 a_mounted_configuration_wins_and_apaches_volume_is_taken_over, a_mounted_access_file_is_enforced_and_reloaded,
+                 a_mounted_configuration_wins_and_apaches_volume_is_taken_over, only_the_data_volume_is_named,
+                 a_mounted_access_file_is_enforced_and_reloaded,
                  three_pods_are_killed_emptied_and_rolled)

@@ -57,7 +57,7 @@ def steps_that_must_refuse():
     with Host(4) as host:
         kafkas_with_flags_in_the_unit(host, "")
         write(host, "Apache", 0)
-        expect("later writes will be missing" in host.run("ringkeeper import /var/zk --data-dir copy"), "import does not warn")
+        refuses(host, "ringkeeper import /var/zk --data-dir copy", "Apache still runs")
         refuses(host, f"echo authProvider.2=com.example.Own >>{host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan", "com.example.Own")
         host.run(f"if sh plan prepare; then exit 1; fi; sed -i '$d' {host.zoo_cfg}; ringkeeper adopt {host.zoo_cfg} >plan")
         refuses(host, "sh plan stop", "prepare first")

@@ -276,7 +276,8 @@ def test_a_take_over_is_finished_after_a_crash():
         for name in renamed:
             (host.directory / name / "version-2").rename(host.directory / name / "version-2.imported-3")
         host.has("old", words=[BINARY, "container"], env={"ZOO_CONF_DIR": str(host.directory)})
-        expect(not list(host.directory.glob("*/version-2")), "Apache's folders have kept their names")
+        left = [str(it.relative_to(host.directory)) for it in host.directory.glob("*/version-2/*")]
+        expect(left == ["data/version-2/log.7fffffffffffffff"], f"Apache's folders have {left}")
         expect(renamed or (host.data / "ringkeeper/acceptedEpoch").read_text() == "7", "the epochs are not taken over")
 
 

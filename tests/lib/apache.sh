@@ -87,7 +87,7 @@ basics() {
 
 # What tests of real processes call, and a minimal Debian lacks.
 tools() {
-    need kill:procps xz:xz-utils ip:iproute2
+    need kill:procps xz:xz-utils ip:iproute2 strace:strace
 }
 
 # For tests/kernels: an emulator, a disk with a volatile cache, and Debian 11's kernel and busybox, which are only unpacked.

@@ -111,6 +111,7 @@ STEPS = [
     suite("crash", DEFAULT, "bash tests/crash/run.sh --rounds 20", "tools"),
     pytest("journal-packing", DEFAULT, "tests/crash/test_packing.py", "tools"),
     suite("formats", DEFAULT, "tests/install/formats.py", "tools venv"),
+    pytest("take-over", DEFAULT, "tests/install/test_take_over.py -k 'not last_release and not a_kill'", "tools debian jars39"),
     pytest("data-directories", DEFAULT, "tests/install/test_folders.py", "tools debian"),
     *(pytest(name, DEFAULT, f"tests/ensemble/test_{name}.py", "debian jars39")
       for name in ["history", "attribution", "extensions", "failover", "linearizable"]),
@@ -142,6 +143,7 @@ STEPS += [
       for name, part in [("migration", "interrupted"), ("migration-end", "finishing"), ("runbooks", "runbooks")]),
     replace(pytest("kerberos-migration", NIGHTLY, "tests/interop/test_kerberos_migration.py", "system debian jars39 kerberos pykerberos"),
             on_lto=True),
+    pytest("take-over-long", NIGHTLY, "tests/install/test_take_over.py -k 'last_release or a_kill'", "tools debian jars39"),
     replace(pytest("access-libraries", NIGHTLY, "tests/servers/access_libraries.py", "debian jars39 cclient goclient chdb"), on_lto=True),
     replace(pytest("access-suggestions", NIGHTLY, "tests/servers/access_suggestions.py", "debian jars39 sasl discovery hadoop flink"),
             on_lto=True),

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use ringkeeper_config::{Config, Request};
-use ringkeeper_convert::{ExportOptions, check_export};
+use ringkeeper_convert::{ExportOptions, blocker, check_export};
 use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable;
 use ringkeeper_sys::{errln, outln};
@@ -20,8 +20,7 @@ use ringkeeper_wire::base::Zxid;
 
 use super::account::Account;
 use super::host::{
-    APACHE_BLOCKER_NAME, Host, copy_epochs_and_owner, copy_owner, remove, set_aside, unused_timestamp_suffix,
-    with_suffix, write,
+    Host, copy_epochs_and_owner, copy_owner, remove, set_aside, unused_timestamp_suffix, with_suffix, write,
 };
 use super::probe::{Probe, Quorum};
 use super::process::Launch;
@@ -51,7 +50,7 @@ pub fn back(host: &mut Host) -> Outcome {
         replace_apache_dirs(host, suffix)?;
         set_ringkeeper_dirs_aside(host, suffix)?;
     }
-    remove(&host.apache_blocker_file())?;
+    blocker::remove(&host.blocker_dir())?;
     start_apache(host)?;
     units::reset_ringkeeper_unit(&host.ringkeeper_dirs()[0])?;
     for unit in units::dependents(RINGKEEPER_UNIT) {
@@ -73,7 +72,7 @@ pub fn back(host: &mut Host) -> Outcome {
 pub fn has_written_since(host: &Host, time: SystemTime) -> bool {
     let files = host.apache_dirs().into_iter().flat_map(fs::read_dir).flatten().flatten();
     files
-        .filter(|it| it.file_name() != APACHE_BLOCKER_NAME)
+        .filter(|it| it.file_name() != blocker::NAME)
         .any(|it| it.metadata().and_then(|it| it.modified()).is_ok_and(|it| it > time))
 }
 
@@ -202,7 +201,7 @@ fn replace_apache_dirs(host: &Host, suffix: i64) -> Result<(), String> {
         fs::create_dir_all(&logs).map_err(at(&logs))?;
         copy_owner(&logs, &snapshots)?;
     }
-    remove(&with_suffix(&logs, suffix).join(APACHE_BLOCKER_NAME))
+    remove(&with_suffix(&logs, suffix).join(blocker::NAME))
 }
 
 fn set_ringkeeper_dirs_aside(host: &mut Host, suffix: i64) -> Result<(), String> {

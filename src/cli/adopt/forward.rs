@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use ringkeeper_client::roll::Answer;
 use ringkeeper_config::{Config, Request};
+use ringkeeper_convert::blocker;
+use ringkeeper_convert::running::{self, Running};
 use ringkeeper_sys::{errln, outln};
 use ringkeeper_tools::error::CommandError;
 use ringkeeper_wire::base::Zxid;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::host::{Host, copy_epochs_and_owner, output, remove, set_aside, unused_timestamp_suffix, write};
+use super::host::{Host, copy_epochs_and_owner, output, set_aside, unused_timestamp_suffix, write};
 use super::installation::client_port;
 use super::probe::{Probe, Quorum, poll_until};
-use super::process::{is_same_file, listeners, pid_using_data};
+use super::process::{is_same_file, listeners};
 use super::record::Phase;
 use super::units::{self, ApacheUnit, RINGKEEPER_UNIT, RINGKEEPER_USER, systemctl};
 use super::version::HOST_VERIFICATION_KEY;
@@ -25,9 +27,6 @@ use super::{Outcome, at, disks, plan, rehearsal};
 use crate::cli::check::{Findings, topology};
 
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
-
-const APACHE_BLOCKER_TEXT: &str = "ringkeeper has replaced this server. This file keeps Apache from starting with outdated data.\n\
-                          The step `back` of `ringkeeper adopt` brings the new data here, and removes the file.\n";
 
 /// The step `prepare`: writes ringkeeper's configuration and checks it, while Apache keeps serving. `Phase::Apache`
 /// means that no step has touched Apache's service yet.
@@ -282,9 +281,9 @@ fn stop_apache(host: &mut Host) -> Outcome {
 }
 
 fn refuse_running_apache(host: &Host, advice: &str) -> Result<(), String> {
-    let pid_by_data = || pid_using_data(&[&host.apache.data_dir, &host.apache.log_dir]);
-    if let Some(pid) = host.apache_process().map(|it| it.0).or_else(pid_by_data) {
-        return Err(format!("Apache still runs, as process {pid}. {advice}"));
+    let process = host.apache_process().map(|it| Running::Process(it.0.cast_unsigned()));
+    if let Some(sign) = process.or_else(|| running::find(&host.apache.data_dir, &host.apache.log_dir)) {
+        return Err(format!("{sign}. {advice}"));
     }
     match client_port(&host.apache.config).filter(|port| !listeners(*port).is_empty()) {
         Some(port) => Err(format!("a program still listens on {port}. {advice}")),
@@ -339,7 +338,7 @@ fn import(host: &Host) -> Outcome {
     let ringkeeper_dirs = host.ringkeeper_dirs();
     let suffix = unused_timestamp_suffix(&ringkeeper_dirs);
     ringkeeper_dirs.iter().try_for_each(|unfinished| set_aside(unfinished, suffix))?;
-    remove(&host.apache_blocker_file())?;
+    blocker::remove(&host.blocker_dir())?;
     let started_at = std::time::SystemTime::now();
     let options = rehearsal::import_options(host);
     let progress = &mut |line: &str| errln!("{line}");
@@ -362,7 +361,7 @@ fn import(host: &Host) -> Outcome {
         );
     }
     copy_epochs_and_owner(&ringkeeper_dirs[0], &host.apache_dirs()[0], &args.data_dir)?;
-    write(&host.apache_blocker_file(), APACHE_BLOCKER_TEXT.as_bytes(), 0o644)?;
+    blocker::place(&host.blocker_dir())?;
     let advice = "Apache was started during the import: run the step stop again";
     let unchanged =
         refuse_running_apache(host, advice).and_then(|()| match super::back::has_written_since(host, started_at) {
@@ -370,7 +369,7 @@ fn import(host: &Host) -> Outcome {
             false => Ok(()),
         });
     if unchanged.is_err() {
-        remove(&host.apache_blocker_file())?;
+        blocker::remove(&host.blocker_dir())?;
     }
     unchanged?;
     Ok(write(&host.import_flag(), b"", 0o644)?)

@@ -15,9 +15,6 @@ use super::process::Process;
 use super::record::{Phase, Record};
 use super::{AdoptArgs, Outcome, Step, absolute, at};
 
-/// The name of an invalid log file that keeps Apache from starting. Apache reads it as its newest log, and fails.
-pub const APACHE_BLOCKER_NAME: &str = "log.7fffffffffffffff";
-
 /// See [`Host::import_flag`].
 pub const IMPORT_FLAG_NAME: &str = "imported";
 
@@ -85,8 +82,10 @@ impl Host {
         self.apache.dirs()
     }
 
-    pub fn apache_blocker_file(&self) -> PathBuf {
-        self.apache_dirs()[1].join(APACHE_BLOCKER_NAME)
+    /// The directory that gets the blocker: the one with Apache's logs.
+    pub fn blocker_dir(&self) -> PathBuf {
+        let [_, logs] = self.apache_dirs();
+        logs
     }
 
     /// The file that shows that ringkeeper has the newest data. It is created after the import, and removed on a return

@@ -47,8 +47,8 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+pub use disks::configured as configured_dirs;
 use host::Host;
-pub use process::pid_using_data;
 use ringkeeper_config::{Machine, jvm};
 use ringkeeper_tools::error::{Explain, Outcome};
 

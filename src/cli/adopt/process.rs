@@ -10,17 +10,13 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use ringkeeper_client::field;
-use ringkeeper_config::value_in;
-use ringkeeper_convert::files::apache_dir;
+use ringkeeper_convert::running::MAIN_CLASSES;
 use serde::{Deserialize, Serialize};
 
 use super::version::Version;
 
 /// The programs that start a service again when it ends.
 const SUPERVISORS: [&str; 4] = ["supervisord", "runsv", "s6-supervise", "supervise"];
-
-const MAIN_CLASSES: [&str; 2] =
-    ["org.apache.zookeeper.server.quorum.QuorumPeerMain", "org.apache.zookeeper.server.ZooKeeperServerMain"];
 
 /// A running process.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -351,18 +347,6 @@ fn parse_listener_row(row: &str) -> Option<(SocketAddr, &str)> {
         Err(v6) => IpAddr::from(<[u8; 16]>::try_from(v6).ok()?).to_canonical(),
     };
     Some((SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?), inode))
-}
-
-/// The id of a process that uses Apache's data in one of these directories: it has a transaction log open there, or its
-/// zoo.cfg names the directory. The second test is needed because Apache opens a log only at the first write.
-pub fn pid_using_data(directories: &[&Path]) -> Option<i32> {
-    let configured = |process: Process| {
-        let launch = process.launch()?;
-        let directory = value_in(&fs::read(process.path_in_namespace(&launch.zoo_cfg)).ok()?, "dataDir")?;
-        Some(apache_dir(&process.path_in_namespace(&launch.directory.join(directory.trim()))))
-    };
-    let is_source = |dir: PathBuf| directories.iter().any(|it| is_same_file(&apache_dir(it), &dir));
-    Process::all().find(|it| it.open_log_dir().into_iter().chain(configured(*it)).any(is_source)).map(|it| it.0)
 }
 
 #[cfg(test)]

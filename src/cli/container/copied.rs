@@ -81,7 +81,7 @@ fn detach_and_rewrite(args: &DetachArgs) -> Outcome {
 fn generated_config_for(zoo_cfg: &Path) -> Option<Written> {
     let variables = &mut environment();
     let layout = Layout::find(variables).ok()?.ok().filter(|it| it.zoo_cfg() == zoo_cfg)?;
-    let Layout::Written(places) = layout else { return None };
+    let Layout::Written(places, _) = layout else { return None };
     Written::of(variables, &places).ok()
 }
 

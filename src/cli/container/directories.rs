@@ -5,8 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use ringkeeper_convert::ConvertError;
+use ringkeeper_convert::{ConvertError, needs_logs};
+use ringkeeper_state::journal::PROGRESS_FILE;
 use ringkeeper_sys::layout::{APACHE, Contents, OURS, is_same_directory};
+
+use super::volumes::Volumes;
 
 /// A data directory, and the directories in which its journal may be, the usual one first.
 type ImageDirs = (&'static str, &'static [&'static str]);
@@ -19,38 +22,15 @@ const PACKAGE: ImageDirs = ("/var/lib/zookeeper", &["/var/lib/zookeeper"]);
 /// If several of these hold ringkeeper's data, the first is used. The order must stay the same across releases.
 const IMAGES: [ImageDirs; 4] = [BITNAMI, OFFICIAL, CONFLUENT, PACKAGE];
 
-/// The mount points, without the root.
-pub struct Volumes(Vec<PathBuf>);
-
-impl Volumes {
-    pub fn find() -> Volumes {
-        let mounts = std::fs::read("/proc/self/mounts").unwrap_or_default();
-        let text = String::from_utf8_lossy(&mounts);
-        let points = text.lines().filter_map(|mount| mount.split(' ').nth(1)).filter(|point| *point != "/");
-        Volumes(points.map(|point| point.replace("\\040", " ").into()).collect())
-    }
-
-    fn is_on_volume(&self, dir: &Path) -> bool {
-        let real = dir.ancestors().find_map(|it| it.canonicalize().ok());
-        real.is_some_and(|real| self.0.iter().any(|point| real.starts_with(point)))
-    }
-
-    /// Whether the snapshots would outlive the container, and the journal would not.
-    pub fn would_lose_journal(&self, data: &Path, journal: &Path) -> bool {
-        self.is_on_volume(&data.join(OURS)) && !self.is_on_volume(&journal.join(OURS))
-    }
-
-    /// Guesses the image from the mount points. Our image always declares the official image's volumes, so that is the
-    /// fallback.
-    fn guess_image(&self) -> ImageDirs {
-        if self.0.iter().any(|point| Path::new(BITNAMI.0).starts_with(point)) {
-            BITNAMI
-        } else if self.0.iter().any(|point| point.starts_with(PACKAGE.0)) && !Path::new(OFFICIAL.0).join(OURS).exists()
-        {
-            CONFLUENT
-        } else {
-            OFFICIAL
-        }
+/// Guesses the image from the mount points. Our image always declares the official image's volumes, so that is the
+/// fallback.
+fn guess_image(volumes: &Volumes) -> ImageDirs {
+    if volumes.points().any(|point| Path::new(BITNAMI.0).starts_with(point)) {
+        BITNAMI
+    } else if volumes.points().any(|point| point.starts_with(PACKAGE.0)) && !Path::new(OFFICIAL.0).join(OURS).exists() {
+        CONFLUENT
+    } else {
+        OFFICIAL
     }
 }
 
@@ -96,44 +76,52 @@ pub fn data_dir(volumes: &Volumes) -> Result<PathBuf, ConvertError> {
             }
         }
     }
-    Ok(volumes.guess_image().0.into())
+    Ok(guess_image(volumes).0.into())
 }
 
-/// Chooses `dataLogDir`: a directory that has a journal, or else the image's usual one.
+/// Chooses ringkeeper's `dataLogDir`, and finds Apache's.
+///
+/// An existing journal stays where it is. A new journal goes to Apache's logs, or else to the image's usual directory,
+/// but only if it lasts as long as the snapshots there. Otherwise it goes to `data`.
 ///
 /// `previous_log_dir` is the choice of the last start, and counts only if ringkeeper's data is still there.
 /// `is_data_dir_explicit` means that `ZOO_DATA_DIR` set `data`. The image is then guessed from the mount points instead
 /// of the path.
-pub fn log_dir(
+pub fn log_dirs(
     data: &Path,
     is_data_dir_explicit: bool,
     previous_log_dir: Option<PathBuf>,
     volumes: &Volumes,
-) -> Result<PathBuf, ConvertError> {
+) -> Result<[PathBuf; 2], ConvertError> {
     let image = IMAGES
         .into_iter()
         .find(|it| !is_data_dir_explicit && Path::new(it.0) == data)
-        .unwrap_or_else(|| volumes.guess_image());
+        .unwrap_or_else(|| guess_image(volumes));
     // Some images, such as Bitnami's, keep the journal in the data directory. Their usual place is then `data`.
     let mut usual = vec![if image.0 == image.1[0] { data } else { Path::new(image.1[0]) }];
     usual.extend(is_data_dir_explicit.then_some(Path::new(OFFICIAL.1[0])));
-    for subdir in [OURS, APACHE] {
+    let previous_log_dir = previous_log_dir.filter(|dir| has_data(data, OURS) || has_journal(dir, OURS));
+    let find = |subdir| {
         // If another image's data directory has snapshots too, its journal belongs to those snapshots. Skip it.
         let has_other_snapshots = |it: &&ImageDirs| has_data(it.0, subdir) && !is_same_directory(Path::new(it.0), data);
         let known = IMAGES.iter().filter(|it| !has_other_snapshots(it)).flat_map(|it| it.1).map(Path::new);
-        let previous_log_dir = previous_log_dir.as_deref().filter(|_| has_data(data, OURS));
-        let candidates = previous_log_dir.into_iter().chain([usual[0]]).chain(known).chain([data]);
-        let found = pick_unambiguous(candidates.filter(|dir| has_journal(dir, subdir)), subdir, "ZOO_DATA_LOG_DIR")?;
-        if let Some(dir) = found.or(previous_log_dir.map(Path::to_owned)) {
-            return Ok(dir);
-        }
+        let candidates = previous_log_dir.as_deref().into_iter().chain([usual[0]]).chain(known).chain([data]);
+        pick_unambiguous(candidates.filter(|dir| has_journal(dir, subdir)), subdir, "ZOO_DATA_LOG_DIR")
+    };
+    if let Some(journal) = find(OURS)?.or_else(|| previous_log_dir.clone()) {
+        // Apache's logs may lie elsewhere until the conversion is complete.
+        let may_be_converting = journal == data && (has_data(data, APACHE) || !has_journal(data, OURS));
+        let logs = find(APACHE).ok().flatten().filter(|_| may_be_converting);
+        return Ok([journal.clone(), logs.unwrap_or(journal)]);
     }
-    // No journal exists. Choose a directory that is not lost with the container. A new server may fall back to `data`.
-    // A server with snapshots may not, so that the error about its missing journal names the usual path.
-    let is_new = !has_data(data, OURS) && !has_data(data, APACHE);
-    let persistent =
-        usual.iter().copied().chain(is_new.then_some(data)).find(|dir| !volumes.would_lose_journal(data, dir));
-    Ok(persistent.unwrap_or(usual[0]).into())
+    let lasts = |dir: &&Path| !volumes.would_lose_journal(data, dir);
+    if let Some(logs) = find(APACHE)? {
+        return Ok([Some(&*logs).filter(lasts).unwrap_or(data).into(), logs]);
+    }
+    // No journal exists. If one is missing, do not fall back to `data`, so that the error names the usual path.
+    let is_missing = data.join(OURS).join(PROGRESS_FILE).exists() || has_data(data, APACHE) && needs_logs(data)?;
+    let lasting = usual.iter().copied().chain((!is_missing).then_some(data)).find(lasts);
+    Ok([lasting.unwrap_or(usual[0]); 2].map(PathBuf::from))
 }
 
 /// The other images' data directories that have data.

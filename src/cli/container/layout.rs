@@ -6,7 +6,8 @@ use ringkeeper_config::ConfigError;
 use ringkeeper_config::environment::{Environment, Places};
 use ringkeeper_convert::ConvertError;
 
-use super::directories::{self, Volumes};
+use super::directories;
+use super::volumes::Volumes;
 
 /// The generated zoo.cfg, relative to `dataDir`. It must be on the volume, because the root file system is read-only
 /// and a reconfig stores the member list beside zoo.cfg.
@@ -15,8 +16,8 @@ const GENERATED_ZOO_CFG: &str = "conf/zoo.cfg";
 pub enum Layout {
     /// The operator's own zoo.cfg, which names the directories.
     Mounted(PathBuf),
-    /// zoo.cfg is generated from environment variables.
-    Written(Places),
+    /// zoo.cfg is generated from environment variables. The path is Apache's `dataLogDir`.
+    Written(Places, PathBuf),
 }
 
 impl Layout {
@@ -36,18 +37,26 @@ impl Layout {
         // The zoo.cfg of the last start shows where the transaction log was then.
         let previous_log_dir =
             ringkeeper_config::value_in(&std::fs::read(data.join(GENERATED_ZOO_CFG)).unwrap_or_default(), "dataLogDir");
-        let journal = match journal {
-            Some(dir) => dir.into(),
-            None => directories::log_dir(&data, is_data_dir_explicit, previous_log_dir.map(PathBuf::from), &volumes)?,
+        let [journal, apache_logs] = match journal {
+            Some(dir) => [&dir; 2].map(PathBuf::from),
+            None => directories::log_dirs(&data, is_data_dir_explicit, previous_log_dir.map(PathBuf::from), &volumes)?,
         };
         let secrets = PathBuf::from(format!("/dev/shm/ringkeeper-{}", host_name()));
-        Ok(Layout::Written(Places { data, journal, secrets }))
+        Ok(Layout::Written(Places { data, journal, secrets }, apache_logs))
     }
 
     pub fn zoo_cfg(&self) -> PathBuf {
         match self {
             Layout::Mounted(file) => file.clone(),
-            Layout::Written(places) => places.data.join(GENERATED_ZOO_CFG),
+            Layout::Written(places, _) => places.data.join(GENERATED_ZOO_CFG),
+        }
+    }
+
+    /// The directory of Apache's logs, if the journal is not to be kept there.
+    pub fn apache_log_dir(&self) -> Option<&Path> {
+        match self {
+            Layout::Written(places, logs) if *logs != places.journal => Some(logs),
+            _ => None,
         }
     }
 }

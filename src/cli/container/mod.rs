@@ -4,6 +4,8 @@
 //! ```text
 //! layout.rs       finds zoo.cfg
 //! directories.rs  finds the data directories
+//! volumes.rs      tells how long each volume lasts
+//! give_back.rs    converts the volumes back to Apache's format
 //! owners.rs       restricts the root ACL of a new tree to the configured users
 //! copied.rs       detects a volume that was copied from other pods
 //! commands.rs     default options for commands that run in the server's container
@@ -15,9 +17,11 @@ mod change;
 mod commands;
 mod copied;
 mod directories;
+mod give_back;
 mod layout;
 mod owners;
 mod secrets;
+mod volumes;
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -30,16 +34,17 @@ use std::time::Duration;
 
 pub use commands::{connection, own_zoo_cfg};
 pub use copied::detach;
-use directories::Volumes;
 use layout::Layout;
 use ringkeeper_config::environment::{Environment, Written};
 use ringkeeper_config::thread_plan::{DEFAULT_SHARDS_MAX, names_cpus};
 use ringkeeper_config::{Config, ConfigError, Machine, Place, Request, Setting};
-use ringkeeper_convert::{ConvertError, Holdings, ImportOptions};
+use ringkeeper_convert::{ConvertError, ExportOptions, Holdings, ImportOptions, TakeOver, Volume};
+use ringkeeper_server::DataDirs;
 use ringkeeper_sys::durable::Draft;
 use ringkeeper_sys::layout::check_roles;
 use ringkeeper_tools::error::{CommandError, Explain, Form, Outcome};
 use ringkeeper_wire::base::saved;
+use volumes::{Lifetime, Volumes};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct ContainerArgs {
@@ -54,6 +59,12 @@ enum Task {
         /// Write zoo.cfg first, and start the server once this file is gone.
         #[arg(long = "while", value_name = "FILE")]
         flag_file: Option<PathBuf>,
+    },
+    /// Convert the volumes back to Apache's format, with the newest data; the server must be stopped.
+    GiveBack {
+        /// Confirm that Apache runs with extendedTypesEnabled=true; needed if the data has TTL znodes.
+        #[arg(long)]
+        extended_types_enabled: bool,
     },
     /// Used by the Helm chart: validate the environment variables, without a volume.
     Check {
@@ -70,6 +81,9 @@ enum Task {
 pub fn run(args: &ContainerArgs, serve: fn(Request) -> Outcome) -> Outcome {
     match &args.task {
         None => serve(prepare()?),
+        Some(Task::GiveBack { extended_types_enabled }) => {
+            give_back::run(ExportOptions { apache_keeps_ttl_znodes: *extended_types_enabled })
+        }
         Some(Task::Check { links }) => change::check(links),
         Some(Task::Secrets { recipes }) => secrets::fill(recipes).or_code("RK1509"),
         Some(Task::Wait { flag_file }) => {
@@ -96,14 +110,14 @@ fn serve_after(is_ready: impl Fn() -> bool) -> CommandError {
     CommandError::new("RK1303", format!("cannot start the server: {error}"))
 }
 
-/// Writes zoo.cfg and myid. Returns the path of zoo.cfg, the configuration generated from the variables (empty if
+/// Writes zoo.cfg and myid. Returns the layout, the configuration generated from the variables (empty if
 /// zoo.cfg is mounted), and the settings from the JVM flags in Confluent's `KAFKA_*` variables.
-fn configure(variables: &mut Environment<'_>) -> Outcome<(PathBuf, Written, Vec<Setting>)> {
+fn configure(variables: &mut Environment<'_>) -> Outcome<(Layout, Written, Vec<Setting>)> {
     let layout = Layout::find(variables)??;
     let zoo_cfg = layout.zoo_cfg();
     let id = variables.server_id(&layout::host_name())?;
     let (mut generated, flags) = (Written::default(), variables.kafka_flags());
-    if let Layout::Written(places) = &layout {
+    if let Layout::Written(places, _) = &layout {
         check_roles(&places.data, &places.journal).map_err(|error| ConvertError::Refused(error.to_string()))?;
         generated = Written::of(variables, places)?;
         generated.secrets.iter().try_for_each(|(file, text)| write(file, text.as_bytes(), 0o600))?;
@@ -126,13 +140,14 @@ fn configure(variables: &mut Environment<'_>) -> Outcome<(PathBuf, Written, Vec<
     if let Some(data) = ringkeeper_config::value_in(&read(&zoo_cfg)?.unwrap_or_default(), "dataDir") {
         ensure_myid(&Path::new(&data).join("myid"), id)?;
     }
-    Ok((zoo_cfg, generated, flags))
+    Ok((layout, generated, flags))
 }
 
 /// Writes the configuration, and imports any Apache data. Returns the configuration that the server should load.
 fn prepare() -> Outcome<Request> {
     let variables = &mut environment();
-    let (zoo_cfg, generated, flags) = configure(variables)?;
+    let (layout, generated, flags) = configure(variables)?;
+    let zoo_cfg = layout.zoo_cfg();
     if let Some(origin) = copied::foreign_member(&zoo_cfg, &generated) {
         tracing::error!(
             code = "RK2007",
@@ -157,27 +172,40 @@ fn prepare() -> Outcome<Request> {
     let (data, journal) = (&config.journal.data_dir, &config.journal.data_log_dir);
     check_volumes(data, journal)?;
     let options = ImportOptions { trust_empty: config.journal.trust_empty, ..ImportOptions::default() };
-    if let Some(report) =
-        ringkeeper_convert::take_over_with(data, journal, &options, &mut |line| tracing::info!("{line}"))?
-    {
-        report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
+    let (apache_log_dir, media) = (layout.apache_log_dir().unwrap_or(journal), &DataDirs::new(data, journal));
+    let volume = Volume { data_dir: data, journal_dir: journal, apache_log_dir, media };
+    match ringkeeper_convert::take_over(&volume, &options, &mut |line| tracing::info!("{line}"))? {
+        TakeOver::Imported(report) => {
+            report.to_string().lines().for_each(|line| tracing::info!("taking over Apache's data: {line}"));
+        }
+        TakeOver::Unchanged => {}
+        TakeOver::Unblocked(error) => {
+            tracing::warn!(
+                code = "RK1610",
+                "cannot keep Apache from starting on this volume without its data: {error}"
+            );
+        }
     }
     // If the tree is new, restrict its root ACL to the configured users once the server is up.
     owners::spawn_if_needed(&config, &generated.owners, !Holdings::of(data, journal)?.ours)?;
     Ok(request)
 }
 
-/// Checks that the journal is on a volume if the snapshots are. Otherwise writes would be lost with the container.
-/// That is an error before an import of Apache's data, and a warning in all other cases.
+/// Warns if the snapshots would outlive the journal, and so the newest writes. If the journal is on no volume at all,
+/// that is an error before an import of Apache's data.
 fn check_volumes(data: &Path, journal: &Path) -> Result<(), ConvertError> {
-    if Volumes::find().would_lose_journal(data, journal) {
+    let volumes = Volumes::find();
+    if volumes.would_lose_journal(data, journal) {
+        let lifetime = volumes.lifetime(journal);
         let text = format!(
-            "{} is on a volume, but {}, the directory of the transaction logs, is not, and is lost with the container: \
+            "{} is {}, but {}, the directory of the transaction logs, is {}, and can be lost with the container: \
              mount the volume with the logs there, or set its path in ZOO_DATA_LOG_DIR",
             data.display(),
-            journal.display()
+            volumes.lifetime(data).describe(),
+            journal.display(),
+            lifetime.describe()
         );
-        if Holdings::of(data, journal)? == (Holdings { apache: true, ours: false }) {
+        if lifetime == Lifetime::Container && Holdings::of(data, journal)? == (Holdings { apache: true, ours: false }) {
             return Err(ConvertError::Refused(text));
         }
         tracing::warn!(code = "RK1506", "{text}");

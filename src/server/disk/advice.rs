@@ -2,16 +2,18 @@
 //!
 //! A sandbox causes the same errors as a damaged disk or a wrong owner. The process's mounts tell them apart.
 
+use std::env;
 use std::io::{Error, ErrorKind};
 use std::path::Path;
-use std::{env, fs};
+
+use ringkeeper_sys::mounts::{self, Mount};
 
 /// `path` is the file or directory that was to be written. The advice is about the directory that contains it.
 pub fn error_with_advice(path: &Path, error: &Error) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.into());
     let barrier = || {
         let existing = path.ancestors().find_map(|it| it.canonicalize().ok())?;
-        barrier(&String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").ok()?), &existing)
+        barrier(&mounts::table(), &existing)
     };
     let is_refusal = matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied);
     // systemd sets this variable for each process of a unit.
@@ -56,15 +58,8 @@ fn advice(dir: &Path, error: &Error, barrier: Option<Barrier>, is_in_unit: bool)
 }
 
 /// Looks `path` up in the text of /proc/self/mountinfo. The path must be free of symbolic links.
-fn barrier(mounts: &str, path: &Path) -> Option<Barrier> {
-    let containing = mounts.lines().filter_map(|line| {
-        let (mount, file_system) = line.split_once(" - ")?;
-        let [_, _, _, root, point, options, ..] = Vec::from_iter(mount.split(' '))[..] else { return None };
-        let point = point.replace("\\040", " ").replace("\\011", "\t").replace("\\012", "\n").replace("\\134", "\\");
-        path.starts_with(&point).then_some((point.len(), root, options, file_system.rsplit(' ').next()?))
-    });
-    // Of several mounts on one point, the last hides the others.
-    let (_, root, options, file_system_options) = containing.max_by_key(|(length, ..)| *length)?;
+fn barrier(table: &str, path: &Path) -> Option<Barrier> {
+    let Mount { root, options, file_system_options, .. } = mounts::holding(table, path)?;
     // After an error, ext4 since Linux 6.15 sets `emergency_ro` in place of `ro`.
     let is_read_only = |options: &str| options.split(',').any(|it| it == "ro" || it == "emergency_ro");
     if root.contains("/systemd/inaccessible/") {

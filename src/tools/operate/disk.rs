@@ -109,8 +109,11 @@ impl Disk {
         Ok(paths.filter(|path| path.extension().is_none_or(|end| end != "damaged")).collect())
     }
 
-    /// Whether a ringkeeper server is using the directory. Apache ZooKeeper takes no lock, so it is not detected.
+    /// Whether a server is using the directory.
     pub fn is_locked(&self) -> bool {
+        if self.format == Format::Apache && ringkeeper_convert::running::find(&self.data_dir, &self.log_dir).is_some() {
+            return true;
+        }
         let folder = self.data_dir.join(files::OURS);
         let mut locks = [folder.join("lock"), folder].into_iter().flat_map(File::open);
         locks.any(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))

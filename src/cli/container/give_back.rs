@@ -1,0 +1,34 @@
+//! `container give-back`: converts the volumes back to Apache's format.
+//!
+//! It needs only the volumes. It loads no configuration, because a bad one may be the reason for the rollback.
+
+use ringkeeper_convert::{ExportOptions, Holdings, Volume};
+use ringkeeper_server::DataDirs;
+use ringkeeper_sys::{errln, outln};
+use ringkeeper_tools::error::{CommandError, Outcome};
+
+use super::layout::Layout;
+use crate::cli::adopt::configured_dirs;
+
+pub fn run(options: ExportOptions) -> Outcome {
+    let layout = Layout::find(&mut super::environment())??;
+    let [data_dir, journal_dir] = &match &layout {
+        Layout::Written(places, _) => [places.data.clone(), places.journal.clone()],
+        Layout::Mounted(file) => configured_dirs(file).ok_or_else(|| {
+            CommandError::new("RK1503", format!("cannot read dataDir from {}", file.display())).with_exit_code(3)
+        })?,
+    };
+    let (apache_log_dir, media) =
+        (layout.apache_log_dir().unwrap_or(journal_dir), &DataDirs::new(data_dir, journal_dir));
+    let volume = Volume { data_dir, journal_dir, apache_log_dir, media };
+    let report = ringkeeper_convert::give_back(&volume, options, &mut |line| errln!("{line}"))
+        .map_err(|error| crate::cli::with_ttl_hint(error.into()))?;
+    if let Some(report) = report {
+        outln!("{report}");
+    }
+    match Holdings::of(data_dir, apache_log_dir)?.apache {
+        true => outln!("Apache can start on {}.", data_dir.display()),
+        false => outln!("There is no data to give back in {}. Is the volume mounted?", data_dir.display()),
+    }
+    Ok(())
+}
