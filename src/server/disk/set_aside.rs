@@ -85,6 +85,11 @@ impl SetAside {
         }
     }
 
+    /// Whether the server still uses all these files. If it is running, it may be just about to replace them.
+    pub fn is_in_use(&self, dirs: &DataDirs) -> bool {
+        dirs.data_files(SegmentId(u64::MAX)).is_ok_and(|files| self.has_only_links_to(&files))
+    }
+
     /// Whether this is a replaced history that holds nothing but hard links to `files`.
     fn has_only_links_to(&self, files: &[PathBuf]) -> bool {
         let is_link = |link: &Path| files.iter().any(|it| it.file_name() == link.file_name() && are_one_file(it, link));
@@ -246,6 +251,7 @@ mod tests {
         let kept = names(&dirs);
         dirs.set_history_aside(SegmentId(9)).unwrap();
         assert_eq!((kept.len(), names(&dirs).len()), (2, 3));
+        assert_eq!(Vec::from_iter(SetAside::list(&dirs).iter().map(|it| it.is_in_use(&dirs))), [false, false, true]);
         dirs.withdraw_unused_copies();
         assert_eq!(names(&dirs), kept);
     }

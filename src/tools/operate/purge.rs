@@ -67,12 +67,12 @@ fn run(args: &PurgeArgs) -> Outcome {
     let unreadable = |what: String| format!("nothing is deleted, because the data cannot be read: {what}");
     // Check this before locking, because locking would create a missing directory.
     fs::read_dir(dirs.journal_folder()).map_err(with_path(dirs.journal_folder())).map_err(unreadable)?;
-    let set_aside = || SetAside::list(&dirs).into_iter().flat_map(|it| it.paths).filter(|_| args.set_aside);
     let _lock = match dirs.lock() {
         Ok(lock) => lock,
-        // A running server never uses the data that it has set aside.
+        // A running server never reads the data that it has set aside. A replacement that is under way keeps its copy.
         Err(LockError::Taken { .. }) if args.set_aside && args.keep.is_none() => {
-            remove(&Vec::from_iter(set_aside()), args.dry_run, "no data is set aside")?;
+            let replaced = SetAside::list(&dirs).into_iter().filter(|it| !it.is_in_use(&dirs));
+            remove(&Vec::from_iter(replaced.flat_map(|it| it.paths)), args.dry_run, "no data is set aside")?;
             print_line("The server is running, so its snapshots and its journal stay.");
             return Ok(());
         }
@@ -101,7 +101,7 @@ fn run(args: &PurgeArgs) -> Outcome {
     let mut to_remove = with_progress("reading", || unneeded_files(&dirs, keep)).map_err(unreadable)?;
     // The files that remain may be a fresh copy. They must be on the disk before the older ones are gone.
     dirs.sync().map_err(|error| format!("nothing is deleted, because the data cannot be synced: {error}"))?;
-    to_remove.extend(set_aside());
+    to_remove.extend(SetAside::list(&dirs).into_iter().filter(|_| args.set_aside).flat_map(|it| it.paths));
     // When a member gets a snapshot from the leader, it keeps its earlier files for history queries. The server does
     // not need them to start, so they are always deleted.
     to_remove.extend(dirs.history_files().earlier_folders());
