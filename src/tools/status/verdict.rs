@@ -248,7 +248,10 @@ fn quorum_advice(observed: &Observed, roll: &Roll) -> String {
             .into();
     }
     if !without_data.is_empty() && !roll.view.voters().any(can_vote) {
-        return format!("Start {}. A new ensemble needs all voters for its first election.", server_list(missing));
+        return format!(
+            "Start {}. A new ensemble needs all voters for its first election. More: `ringkeeper help network`",
+            server_list(missing)
+        );
     }
     match roll.view.is_hierarchical() {
         true => format!("Bring back {}. {RECOVER}", server_list(missing)),

@@ -69,7 +69,8 @@ impl Election {
 
     /// Whether this voter reports that it has no data to vote with.
     pub fn is_without_history(&self, voter: ServerId) -> bool {
-        if voter == self.me { self.lacks_data() } else { self.without_data.contains(&voter) }
+        let is_prepared = self.prepared.as_ref().is_some_and(|it| it.waits_together_with(voter));
+        if voter == self.me { self.lacks_data() } else { self.without_data.contains(&voter) || is_prepared }
     }
 }
 

@@ -68,6 +68,11 @@ impl Prepared {
         self.voters.insert(from, data);
     }
 
+    /// Whether both this server and `voter` are prepared, and this server still waits for the other voters.
+    pub fn waits_together_with(&self, voter: ServerId) -> bool {
+        !self.has_vote && self.voters.get(&voter) == Some(&VoterData::Prepared)
+    }
+
     /// Whether the ensemble is starting from the backup, so that this server may vote. `has_waited` means that every
     /// running voter has had time to answer.
     fn is_ensemble_new(&self, me: ServerId, view: &View, has_waited: bool) -> bool {

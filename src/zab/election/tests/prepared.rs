@@ -66,6 +66,7 @@ fn prepared_data_votes_only_in_a_new_ensemble() {
         }
         let at_once = others.iter().all(|it| unwritten.contains(it));
         assert_eq!(server.election.has_vote(), at_once, "{others:?}");
+        assert_eq!(server.election.is_without_history(ServerId(2)), !at_once && alike.contains(&others[0]));
         server.wait(3_000);
         let later = is_declared_new
             && others.iter().any(|it| alike.contains(it))
