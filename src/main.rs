@@ -86,6 +86,7 @@ fn run(Cli { command, log }: Cli) -> Outcome<ExitCode> {
         Command::Detach(args) => cli::container::detach(&args),
         Command::Import(args) => import(&args),
         Command::Purge(args) => operate::purge(&args),
+        Command::Rejoin(args) => operate::rejoin(&args),
         Command::Handover(args) => operate::handover(&args),
         Command::Export(args) => export(&args),
     }

@@ -90,6 +90,8 @@ pub enum Command {
     Inspect(ringkeeper_tools::operate::InspectArgs),
     /// Rebuild an ensemble from the best surviving member after a permanent loss of quorum.
     Recover(ringkeeper_tools::operate::RecoverArgs),
+    /// Let a member back in that has writes which the ensemble lacks; its files are set aside.
+    Rejoin(Box<ringkeeper_tools::operate::RejoinArgs>),
     /// Remove the ensemble identity from a member's data, to run it standalone or elsewhere.
     Detach(ringkeeper_tools::operate::DetachArgs),
     /// Delete the old snapshots and journal files of a stopped server; works on a full disk.

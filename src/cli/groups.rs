@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Work with znodes", &["shell", "history", "undo", "end-session"]),
     ("Monitor and diagnose", &["status", "health", "slow", "inspect", "bench"]),
     ("Maintain an ensemble", &["member", "ok-to-stop", "handover", "purge"]),
-    ("Back up and recover", &["backup", "recover", "detach"]),
+    ("Back up and recover", &["backup", "recover", "rejoin", "detach"]),
     ("Set up access", &["cert", "super-user", "access", "profile"]),
     ("Migrate from or to ZooKeeper", &["adopt", "import", "export"]),
     ("Get help", &["help", "explain", "completions"]),

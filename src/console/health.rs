@@ -81,6 +81,7 @@ const CHECKS: &[Check] = &[
     ("Connection storm", Level::Warning, connection_storm, "RingkeeperConnectionStorm", "Do not restart any member. The storm ends by itself."),
     ("Refused sessions", Level::Warning, refusals, "RingkeeperConnectionStorm", "Look for a client that leaks connections, or raise that limit. A storm (RK4025 in the log) ends by itself."),
     ("Digests", Level::Bad, digests, "RingkeeperDigestsDiffer", "Keep a copy of the data, and find the member that differs."),
+    ("Missing writes", Level::Bad, missing_writes, "RingkeeperWritesMissing", "Do not empty this member's disk. Let it rejoin with `ringkeeper rejoin`, and restore the writes from the files that it sets aside."),
     ("Certificates", Level::Warning, certificates, "RingkeeperCertificateExpires", "Renew that certificate."),
     ("Certificate trust", Level::Bad, certificate_trust, "RingkeeperCertificateRejected", "Do not restart any member. Correct the key store or the trust store."),
     ("Logins", Level::Bad, |it| Some((true, logins::failing_logins(&it.report.replica.host)?)), "RingkeeperLoginsFail", "The log gives the reason for each failed login."),
@@ -231,6 +232,11 @@ fn full_tree(observed: &Observations<'_>) -> CheckResult {
 fn digests(observed: &Observations<'_>) -> CheckResult {
     let count = total(observed.report, |it| it.counter(Counter::DigestMismatchesCount));
     Some((count > 0, format!("{count} mismatches since the start")))
+}
+
+fn missing_writes(observed: &Observations<'_>) -> CheckResult {
+    let missing = observed.report.replica.member.as_ref()?.missing_writes?;
+    Some((true, format!("the ensemble lacks {missing}, which were acknowledged; this member has them")))
 }
 
 fn certificates(observed: &Observations<'_>) -> CheckResult {

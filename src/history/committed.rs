@@ -33,7 +33,8 @@ pub fn part_of(files: &dyn Files, durable: Reach, committed: Option<Zxid>) -> Op
     Some(Reach { through: durable.through.min(committed), ..durable })
 }
 
-pub(crate) fn read(files: &dyn Files, journal: u64) -> Option<Zxid> {
+/// The recorded zxid, if the file is valid and belongs to this journal.
+pub fn read(files: &dyn Files, journal: u64) -> Option<Zxid> {
     let bytes = files.read_history_file(NAME).ok()?;
     let zxid = Zxid(i64::from_le_bytes(*bytes.get(16..)?.first_chunk()?));
     (bytes == encode(journal, zxid)).then_some(zxid)

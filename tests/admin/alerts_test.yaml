@@ -192,6 +192,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringkeeper_writes_missing{job="bad", instance="bad1"}', values: "0 0 1x3"}
+      - {series: 'ringkeeper_writes_missing{job="bad", instance="bad2"}', values: "0x5"}
+      - {series: 'ringkeeper_writes_missing{job="good", instance="rejoined"}', values: "1 1 0x3"}
+    alert_rule_test:
+      - alertname: RingkeeperWritesMissing
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bad, instance: bad1}
+            exp_annotations:
+              summary: "Acknowledged writes are missing from bad. bad1 has them: do not empty its disk."
+              runbook: ringkeeper help RingkeeperWritesMissing
+
+  - interval: 1m
+    input_series:
       - {series: 'certificate_expires_in_s{job="bad", instance="bad1"}', values: "1100000-60x20"}
       - {series: 'ringkeeper_certificate_info{job="bad", instance="bad1", kind="expiry", text="CN=ca"}', values: "1x20"}
       - {series: 'quorum_certificate_expires_in_s{job="bad", instance="bad2"}', values: "1100000-60x20"}

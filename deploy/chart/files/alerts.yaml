@@ -181,6 +181,14 @@ groups:
           summary: "The data of {{ $labels.instance }} has differed from its leader's."
           runbook: ringkeeper help RingkeeperDigestsDiffer
 
+      - alert: RingkeeperWritesMissing
+        expr: ringkeeper_writes_missing == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "Acknowledged writes are missing from {{ $labels.job }}. {{ $labels.instance }} has them: do not empty its disk."
+          runbook: ringkeeper help RingkeeperWritesMissing
+
       - alert: RingkeeperCertificateExpires
         expr: certificate_expires_in_s < 14 * 86400 or quorum_certificate_expires_in_s < 14 * 86400
         for: 10m

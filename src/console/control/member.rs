@@ -68,6 +68,7 @@ pub(super) async fn show(
         "voters_without_data": member.map(|it| Vec::from_iter(it.voters_without_data.iter().map(ToString::to_string))),
         // The members whose data belongs to another ensemble.
         "foreign_members": member.map(|it| Vec::from_iter(it.foreign_members.iter().map(ToString::to_string))),
+        "missing_writes": super::rejoin::to_json(member.and_then(|it| it.missing_writes)),
         "certificate_problems": replica.host.certificate_problems,
         "login_problems": Vec::from_iter(ringkeeper_machines::admin::logins::problems(&replica.host)),
         "login": mechanism.map(|it| if it.keytab().is_some() { "kerberos" } else { "sasl" }),

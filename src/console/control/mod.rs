@@ -33,6 +33,7 @@ pub(crate) mod origin;
 mod pace;
 mod probes;
 mod rate_limit;
+mod rejoin;
 mod routes;
 pub(crate) mod sasl;
 mod scrape;

@@ -162,6 +162,7 @@ pub(super) static PROMETHEUS_ONLY_GAUGES: &[Gauge] = &[
     gauge("ringkeeper_has_leader", |it| integer(it.replica.member.as_ref().is_none_or(MemberReport::is_in_quorum)), "1 if the server is standalone, or in a quorum and caught up"),
     gauge("ringkeeper_is_leader", |it| integer(it.leading.is_some() && it.member?.is_in_quorum()), "1 if this server is the leader of a quorum"),
     gauge("ringkeeper_quorum_at_risk", |it| integer(it.is_quorum_at_risk()?), "leader: 1 if the failure of one more voter can stop writes"),
+    gauge("ringkeeper_writes_missing", |it| integer(it.replica.member.as_ref()?.missing_writes.is_some()), "1 while this member refuses its leader, because the leader lacks acknowledged writes that this member has"),
     gauge("ringkeeper_configuration_not_in_force", |it| integer(!it.replica.host.configuration_differences.is_empty()), "1 if zoo.cfg or an access file has an error, or a change that waits for a reload or a restart"),
     gauge("ringkeeper_zxid", |it| integer(it.replica.last_zxid.0), "the last committed zxid"),
     gauge("ringkeeper_epoch", |it| integer(it.replica.last_zxid.epoch()), "the epoch of the last committed zxid"),

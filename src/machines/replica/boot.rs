@@ -13,8 +13,9 @@ use ringkeeper_wire::marks::mark;
 use super::core::{Core, SnapshotsOnDisk, Unreadable};
 use super::member::{Member, Turn};
 use super::recovery::{
-    BootError, BootMedia, CheckedEpochs, EpochDamage, Epochs, Inventory, JournalProgress, Rebuilt, State, check_epochs,
-    highest_known_epochs, may_lack_overlap_segment, rebuild, tree_rules, verify_epochs, verify_journal,
+    BootError, BootMedia, CheckedEpochs, CommitsOnDisk, EpochDamage, Epochs, Inventory, JournalProgress, Rebuilt,
+    State, check_epochs, highest_known_epochs, may_lack_overlap_segment, rebuild, tree_rules, verify_epochs,
+    verify_journal,
 };
 use super::restored_epoch::is_prepared;
 use super::{Effects, Replica, ReplicaSettings, Settings};
@@ -63,6 +64,10 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         return Err(BootError::TtlNodesWithoutFeature);
     }
     let (replayed, torn) = (position.replayed, position.torn);
+    let commits = match damaged {
+        None => CommitsOnDisk::read(media, &progress_files, &inventory, &position, recent.before_last_epoch),
+        Some(_) => CommitsOnDisk::default(),
+    };
     let snapshot_count = inventory.snapshots.len();
     // The journal normally overlaps the snapshot, which proves that no segment is missing. Releases 0.1 and 0.2 could
     // purge the overlapping segment. This start tolerates that, but the next start would check more strictly, because
@@ -100,7 +105,7 @@ pub fn boot(media: &dyn BootMedia, mut settings: Settings, seed: u64, now: Now) 
         // Data counts as prepared only if nothing has been logged since the restore.
         let prepared = snapshot.filter(|zxid| replayed == 0 && is_prepared(&core.tree, *zxid));
         let turn = &mut Turn { core: &mut core, now, out: &mut effects };
-        Member::start(settings, epochs, recent.records.into(), snapshot_count, prepared, seed, turn)
+        Member::start(settings, (epochs, commits), recent.records.into(), snapshot_count, prepared, seed, turn)
     });
     if damaged.is_some() {
         core.storage.journal.restart(Zxid::ZERO);
@@ -206,6 +211,9 @@ struct RecentRecords {
     replayed_bytes: u64,
     /// In zxid order. At most `count_max` entries.
     records: VecDeque<(Zxid, Bytes)>,
+    /// The last replayed zxid, and the last of an earlier epoch than that.
+    last: Option<Zxid>,
+    before_last_epoch: Option<Zxid>,
 }
 
 /// Limits the memory of `RecentRecords`. Apache limits only the number of records, by default to 500.
@@ -213,11 +221,21 @@ const RECENT_BYTES_MAX: usize = 32 << 20;
 
 impl RecentRecords {
     fn new(count_max: usize) -> RecentRecords {
-        RecentRecords { count_max, bytes: 0, replayed_bytes: 0, records: VecDeque::new() }
+        RecentRecords {
+            count_max,
+            bytes: 0,
+            replayed_bytes: 0,
+            records: VecDeque::new(),
+            last: None,
+            before_last_epoch: None,
+        }
     }
 
     fn push(&mut self, zxid: Zxid, record: &[u8]) {
         self.replayed_bytes += record.len() as u64;
+        if let Some(previous) = self.last.replace(zxid).filter(|previous| previous.epoch() < zxid.epoch()) {
+            self.before_last_epoch = Some(previous);
+        }
         if self.count_max == 0 {
             return;
         }

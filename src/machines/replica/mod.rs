@@ -50,7 +50,7 @@ pub use recovery::{
 };
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;
-use ringkeeper_state::mail::{HostFacts, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
+use ringkeeper_state::mail::{HostFacts, MissingWrites, ReplicaReport, Service, Slow, SurveyKind, ToReplica};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{Instant, LinkId, Now, ServerId, SessionId, Zxid};
 use ringkeeper_wire::codec::request;
@@ -250,7 +250,19 @@ impl Replica {
             return Some(progress);
         };
         let (accepted, current) = member.data.epochs.on_disk()?;
-        Some(JournalProgress { accepted: accepted.0, current: current.0, ..progress })
+        let (committed, missing_after) = member.ensemble.commits.to_record();
+        Some(JournalProgress { accepted: accepted.0, current: current.0, committed, missing_after, ..progress })
+    }
+
+    /// The committed writes for which this member refuses its leader.
+    pub fn missing_writes(&self) -> Option<MissingWrites> {
+        self.member.as_ref()?.ensemble.commits.missing()
+    }
+
+    /// Lets the member set its files aside and follow a leader that lacks its [`Replica::missing_writes`]. Returns those
+    /// writes. If there are none, nothing changes.
+    pub fn rejoin(&mut self, now: Now, out: &mut Effects) -> Option<MissingWrites> {
+        self.member.as_mut()?.on_rejoin(&mut Turn { core: &mut self.core, now, out })
     }
 
     /// A member's accepted and current epoch.

@@ -232,6 +232,9 @@ impl BootMedia for DataDirs {
     fn progress_files(&self) -> io::Result<Vec<JournalProgress>> {
         self.progress_files()
     }
+    fn commit_in_history(&self, journal: u64) -> Option<Zxid> {
+        ringkeeper_history::committed::read(&self.history_files(), journal)
+    }
 }
 
 /// Locks both the directory and its file `lock`. Release 0.1 checks only the file, and some file systems cannot lock

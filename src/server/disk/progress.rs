@@ -1,12 +1,15 @@
 //! Maintains the progress file `has-journal` in each data directory. It records the last zxid, the epochs and
-//! the current segment, so that a restart can detect lost data (`replica/recovery/proof.rs`).
+//! the current segment, so that a restart can detect lost data (`replica/recovery/proof.rs`). Its second line
+//! has a member's last commit, and whether its ensemble lacks any commits (`replica/recovery/commits.rs`).
 //!
 //! ```text
 //!   reached=0000000300000007 accepted=00000003 current=00000003 crc=5f0c11aa
+//!   committed=0000000300000006 missing=ffffffffffffffff crc=0e41b7c2
 //!   /var/lib/zookeeper/log/ringkeeper/journal.0000000000000002
 //! ```
 //!
 //! The path comes last, because ringkeeper 0.1 reads only the file name at the end. That release writes only the path.
+//! Releases up to 0.7.0 do not write the second line, and skip it when they read.
 //!
 //! While a server runs, the file keeps its length and fits into one disk sector. So it is overwritten in place.
 //!
@@ -118,7 +121,7 @@ impl ProgressFile {
             return Ok(());
         }
         let segment = std::path::absolute(dirs.segment_path(progress.segment))?;
-        let bytes = [first_line(progress).as_bytes(), b"\n", segment.as_os_str().as_bytes(), b"\n"].concat();
+        let bytes = [lines(progress).as_bytes(), segment.as_os_str().as_bytes(), b"\n"].concat();
         if let Some(file) = &self.open {
             return file.write_all_at(&bytes, 0);
         }
@@ -132,7 +135,14 @@ impl ProgressFile {
     }
 }
 
-fn first_line(JournalProgress { segment, through, accepted, current }: &JournalProgress) -> String {
+/// Everything before the path.
+fn lines(progress: &JournalProgress) -> String {
+    let [committed, missing] = [progress.committed, progress.missing_after].map(|zxid| zxid.unwrap_or(Zxid::NONE).0);
+    let fields = format!("committed={committed:016x} missing={missing:016x}");
+    format!("{}\n{fields} crc={:08x}\n", first_line(progress), crc32c::crc32c(fields.as_bytes()))
+}
+
+fn first_line(JournalProgress { segment, through, accepted, current, .. }: &JournalProgress) -> String {
     let reached = through.unwrap_or(Zxid::NONE).0;
     let fields = format!("reached={reached:016x} accepted={accepted:08x} current={current:08x}");
     let crc = crc32c::crc32c_append(crc32c::crc32c(fields.as_bytes()), &segment.0.to_be_bytes());
@@ -145,11 +155,22 @@ fn parse(text: &str) -> Option<JournalProgress> {
         // A file of release 0.1, which has only the path.
         return Some(JournalProgress { segment, ..JournalProgress::default() });
     }
-    let line = text.lines().next()?;
-    let mut numbers = line.split(' ').map(|field| Some(u64::from_str_radix(field.split_once('=')?.1, 16).ok()? as i64));
-    let through = Some(Zxid(numbers.next()??)).filter(|zxid| *zxid != Zxid::NONE);
-    let progress = JournalProgress { segment, through, accepted: numbers.next()??, current: numbers.next()?? };
-    (first_line(&progress) == line).then_some(progress)
+    let (line, rest) = text.split_once('\n')?;
+    let zxid = |number: i64| Some(Zxid(number)).filter(|zxid| *zxid != Zxid::NONE);
+    let [through, accepted, current] = numbers(line)?;
+    let progress = JournalProgress { segment, through: zxid(through), accepted, current, ..JournalProgress::default() };
+    if rest.starts_with('/') {
+        return (first_line(&progress) == line).then_some(progress);
+    }
+    let [committed, missing_after] = numbers(rest)?.map(zxid);
+    let progress = JournalProgress { committed, missing_after, ..progress };
+    text.starts_with(&lines(&progress)).then_some(progress)
+}
+
+/// The values of the first `N` fields.
+fn numbers<const N: usize>(line: &str) -> Option<[i64; N]> {
+    let number = |field: &str| Some(u64::from_str_radix(field.split_once('=')?.1, 16).ok()? as i64);
+    line.split(' ').take(N).map(number).collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// The minimum time between two writes of the progress file, and thus how far it lags after the process is killed.
@@ -333,8 +354,12 @@ mod tests {
     #[test]
     fn a_note_is_read_as_it_was_written_or_not_at_all() {
         for through in [None, Some(Zxid::ZERO), Some(Zxid(3 << 32 | 7))] {
-            let progress = JournalProgress { segment: SegmentId(0x12), through, accepted: 4, current: 3 };
-            let text = format!("{}\n/log/ringkeeper/{}\n", first_line(&progress), progress.segment.file_name());
+            let old =
+                JournalProgress { segment: SegmentId(0x12), through, accepted: 4, current: 3, ..Default::default() };
+            let path = format!("/log/ringkeeper/{}\n", old.segment.file_name());
+            assert_eq!(parse(&format!("{}\n{path}", first_line(&old))), Some(old), "as 0.7.0 writes it");
+            let progress = JournalProgress { committed: through, missing_after: through.and(Some(Zxid(5))), ..old };
+            let text = lines(&progress) + &path;
             assert_eq!(parse(&text), Some(progress));
             assert_eq!(
                 Path::new(text.trim_end()).file_name().unwrap(),

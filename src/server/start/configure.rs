@@ -437,6 +437,9 @@ impl BootMedia for TimedMedia<'_> {
     fn segments(&self) -> io::Result<Vec<SegmentId>> {
         self.dirs.segments()
     }
+    fn commit_in_history(&self, journal: u64) -> Option<Zxid> {
+        self.dirs.commit_in_history(journal)
+    }
     fn read_segment(&self, segment: SegmentId, bytes: &mut Vec<u8>) -> io::Result<()> {
         if self.snapshot_loaded_at.get().is_none() {
             self.snapshot_loaded_at.set(Some(clock::now().mono));

@@ -143,6 +143,9 @@ impl<M: Machine> Cluster<M> {
         let this = &mut self.members[member];
         let old_first_segment = this.first_segment;
         this.read_snapshot_heads();
+        if this.file_faults.lost_writes.is_some() && zxid == this.durable {
+            return Ok(());
+        }
         if this.first_segment > old_first_segment {
             // A snapshot that replaces the lineage was renamed into place just as the power failed. The old data no
             // longer counts, so the member needs only that snapshot's zxid.

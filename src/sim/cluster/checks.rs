@@ -52,6 +52,7 @@ impl<M: Machine> Cluster<M> {
         if M::IS_REAL_REPLICA {
             self.members[member].read_snapshot_heads();
             if replaces {
+                self.check_replacement_loses_nothing(member)?;
                 self.members[member].file_faults.is_damaged = false;
                 self.members[member].file_faults.kept = Default::default();
                 (self.members[member].durable, self.members[member].logged_zxid) = (zxid, zxid);
@@ -65,7 +66,7 @@ impl<M: Machine> Cluster<M> {
     /// current epoch began (invariant 24).
     pub(super) fn check_disk(&mut self, member: usize) -> Result<(), Failure> {
         // A standalone server has no epochs.
-        if !self.ground_truth.is_ensemble {
+        if !self.ground_truth.is_ensemble || self.has_lost_writes(member) {
             return Ok(());
         }
         let this = &mut self.members[member];
@@ -134,7 +135,7 @@ impl<M: Machine> Cluster<M> {
     /// Checks that the member's tree has the digest of its last applied transaction (invariants 2, 22, 42).
     pub(super) fn check_state(&mut self, member: usize) -> Result<(), Failure> {
         let Some(server) = self.members[member].server.as_ref().filter(|_| M::IS_REAL_REPLICA) else { return Ok(()) };
-        let Some(applied) = server.machine.applied() else { return Ok(()) };
+        let Some(applied) = server.machine.applied().filter(|_| !self.has_lost_writes(member)) else { return Ok(()) };
         let actual = server.machine.tree().digest();
         match self.ground_truth.digest(applied) {
             Some(expected) if expected != actual => Err(violation!(

@@ -162,6 +162,7 @@ impl<M: Machine> Cluster<M> {
         self.carry_out(member, out)?;
         self.check_restore_outcome(member)?;
         self.check_session_end(member)?;
+        self.check_known_commits(member)?;
         self.check_state(member)
     }
 
@@ -184,6 +185,7 @@ impl<M: Machine> Cluster<M> {
         }
         // A rewind erases uncommitted records from the end of the journal.
         if let Some(order) = out.rewind {
+            self.check_rewind_loses_nothing(member)?;
             self.begin_rewind(member, order);
         }
         for effect in out.peer {
@@ -289,6 +291,7 @@ impl<M: Machine> Cluster<M> {
         let done = effect.done();
         self.check_disk_is_kept(member, &effect)?;
         self.check_set_aside(member, &effect)?;
+        self.notice_set_aside(member, &effect);
         match effect {
             DiskEffect::WriteBatch(batch) => return self.write_batch(member, batch, latency),
             DiskEffect::PrepareSegment { segment, bytes, recycle } => {

@@ -66,6 +66,8 @@ pub struct FileFaultState {
     /// The member has the disk of another ensemble.
     pub is_foreign: bool,
     pub kept: KeptFiles,
+    /// Set while the disk has committed writes that the other members have lost.
+    pub lost_writes: Option<super::rollbacks::LostWrites>,
 }
 
 impl FileFaultState {

@@ -65,6 +65,7 @@ mod quorum;
 mod recovery;
 mod restores;
 mod rewinds;
+mod rollbacks;
 mod routes;
 mod sabotages;
 #[cfg(test)]

@@ -298,6 +298,23 @@ pub struct MemberReport {
     pub round_trips_us: Vec<(ServerId, u64)>,
     /// On a leader: the voters that follow it, with each address at which it cannot connect to them.
     pub undialable_voters: Vec<(ServerId, String)>,
+    /// Set while this member refuses its leader, because the leader lacks these writes.
+    pub missing_writes: Option<MissingWrites>,
+}
+
+/// Committed transactions that a member has, and that the leader of its ensemble lacks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MissingWrites {
+    /// The zxid before the first write that was found missing.
+    pub after: Zxid,
+    /// The member's last commit.
+    pub through: Zxid,
+}
+
+impl std::fmt::Display for MissingWrites {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the writes after zxid {}, up to {}", self.after, self.through)
+    }
 }
 
 /// An election, as one member saw it.

@@ -30,6 +30,7 @@ mod acl_table;
 mod apply;
 pub mod auth;
 mod change;
+mod descent;
 mod digest;
 mod edit;
 mod ephemerals;

@@ -427,46 +427,6 @@ impl<'a> Node<'a> {
     }
 }
 
-impl Tree {
-    /// Whether this tree could be a later state of `earlier`, which is the tree at zxid `at`. A learner asks this about
-    /// a leader's snapshot, and keeps its old files if the answer is no.
-    ///
-    /// Each znode of this tree that was created by `at` must match the same znode in `earlier`. If `earlier` had user
-    /// znodes and none of them is left, nothing shows that the trees are related, and the result is false.
-    pub fn may_continue(&self, earlier: &Tree, at: Zxid) -> bool {
-        let mut survivors = 0;
-        for node in [ROOT].into_iter().chain(self.below(ROOT)).map(|slot| self.node_at(slot)) {
-            if node.znode().czxid() > at || is_built_in(&node) {
-                continue;
-            }
-            if !earlier.get(node.path()).is_some_and(|old| has_same_versions(&node, &old, at)) {
-                return false;
-            }
-            survivors += 1;
-        }
-        // The root always survives.
-        survivors > 1 || !earlier.has_users_znodes()
-    }
-
-    pub fn has_users_znodes(&self) -> bool {
-        self.below(ROOT).any(|slot| !is_built_in(&self.node_at(slot)))
-    }
-}
-
-/// Whether the znode is /zookeeper or below it. Those znodes change without a transaction.
-fn is_built_in(node: &Node<'_>) -> bool {
-    node.path().strip_prefix(path::ZOOKEEPER).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Whether `node` and `old` come from the same create, and have the same mzxid and pzxid. Either zxid may differ if
-/// `node` has a value later than `at`.
-fn has_same_versions(node: &Node<'_>, old: &Node<'_>, at: Zxid) -> bool {
-    let (now, then) = (node.znode(), old.znode());
-    (now.czxid(), now.ctime()) == (then.czxid(), then.ctime())
-        && (now.mzxid() > at || (now.mzxid(), now.mtime()) == (then.mzxid(), then.mtime()))
-        && (node.pzxid() > at || node.pzxid() == old.pzxid())
-}
-
 #[cfg(test)]
 mod tests {
     use ringkeeper_wire::base::{WallMs, Xid};

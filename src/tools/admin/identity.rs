@@ -7,8 +7,10 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ringkeeper_client::{Error, Options, http, parse_address};
+use ringkeeper_history::json::parse_hex;
+use ringkeeper_state::mail::MissingWrites;
 use ringkeeper_state::snapshot::Provenance;
-use ringkeeper_wire::base::{PeerAddress, ServerId};
+use ringkeeper_wire::base::{PeerAddress, ServerId, Zxid};
 use ringkeeper_zab::{Member, View};
 use serde_json::Value;
 
@@ -87,6 +89,8 @@ pub struct Identity {
     pub voters_without_data: Vec<ServerId>,
     /// The members whose data belongs to another ensemble than this server's data.
     pub foreign_members: Vec<ServerId>,
+    /// The acknowledged writes that this server has, and that its leader lacks.
+    pub missing_writes: Option<MissingWrites>,
     pub certificate_problems: Vec<String>,
     /// The settings that affect latency, by key.
     pub tuning: BTreeMap<String, String>,
@@ -98,6 +102,12 @@ pub struct Identity {
     /// The plain and the TLS client port, as far as they are known.
     pub(super) client_ports: Vec<u16>,
     election_port: Option<u16>,
+}
+
+/// Reads the field `missing_writes` of an answer.
+pub fn missing_writes(answer: &Value) -> Option<MissingWrites> {
+    let zxid = |name: &str| parse_hex(answer["missing_writes"][name].as_str()?).map(Zxid);
+    Some(MissingWrites { after: zxid("after")?, through: zxid("through")? })
 }
 
 impl Identity {
@@ -138,6 +148,7 @@ impl Identity {
             jute_maxbuffer: answer["jute_maxbuffer"].as_u64(),
             no_quorum_reason: text(&answer["no_quorum_reason"]),
             foreign_members: items("foreign_members").filter_map(server_id).collect(),
+            missing_writes: missing_writes(answer),
             voters_without_data: items("voters_without_data").filter_map(server_id).collect(),
             certificate_problems: items("certificate_problems").filter_map(text).collect(),
             tuning: serde_json::from_value(answer["tuning"].clone()).unwrap_or_default(),

@@ -7,7 +7,7 @@ mod same_ensemble;
 
 use std::time::Duration;
 
-pub use identity::{AdminAddress, Identity, replace_wildcard_host};
+pub use identity::{AdminAddress, Identity, missing_writes, replace_wildcard_host};
 use ringkeeper_client::roll::at_once;
 use ringkeeper_client::{Error, Options, http};
 use ringkeeper_wire::base::PeerAddress;

@@ -13,6 +13,7 @@
 //!   member.rs    `ringkeeper member`, `ringkeeper ok-to-stop`; listing.rs prints the members
 //!   slow.rs      `ringkeeper slow`
 //!   handover.rs  `ringkeeper handover`
+//!   rejoin.rs    `ringkeeper rejoin`
 //!   admin_port.rs  the `--admin` option, and requests to admin ports
 //! ```
 //!
@@ -30,6 +31,7 @@ mod purge;
 pub(crate) mod records;
 mod recover;
 pub(crate) mod refound;
+mod rejoin;
 pub(crate) mod roll;
 mod slow;
 mod steps;
@@ -48,6 +50,7 @@ pub use inspect::{InspectArgs, inspect};
 pub use member::{MemberArgs, OkToStopArgs, member, ok_to_stop};
 pub use purge::{PurgeArgs, purge};
 pub use recover::{RecoverArgs, recover};
+pub use rejoin::{RejoinArgs, rejoin};
 pub use slow::{SlowArgs, slow};
 
 /// The interval between progress messages.

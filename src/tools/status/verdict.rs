@@ -93,6 +93,7 @@ pub fn evaluate(observed: &Observed) -> Verdict {
         None => check_without_member_list(observed, &mut found),
     };
     if worst != Some(Condition::NobodyAnswers) {
+        check_missing_writes(observed, &mut found);
         check_certificates(observed, &mut found);
         check_logins(observed, &mut found);
         check_elections(observed, &mut found);
@@ -233,6 +234,9 @@ fn quorum_advice(observed: &Observed, roll: &Roll) -> String {
     if missing.is_empty() && observed.servers.iter().any(|it| !conflicts_of(it, observed).is_empty()) {
         return "Too few voters have the data of one ensemble. More: `ringkeeper explain RK3207`".to_owned();
     }
+    if observed.servers.iter().any(has_missing_writes) {
+        return "Start any voter that is down. Otherwise decide about the missing writes below.".to_owned();
+    }
     if roll.view.has_quorum_of(can_vote) {
         let next = match observed.servers.iter().any(|it| it.admin.is_ok()) {
             true => "check the network between their quorum and election ports, and read their logs",
@@ -294,6 +298,23 @@ fn check_elections(observed: &Observed, found: &mut Findings) {
         if let Some(why) = server.identity().and_then(|it| it.no_quorum_reason.as_ref()) {
             found.add(Level::Note, Some(server), format!("reports: {why}"), "");
         }
+    }
+}
+
+fn has_missing_writes(server: &Server) -> bool {
+    server.identity().is_some_and(|it| it.missing_writes.is_some())
+}
+
+fn check_missing_writes(observed: &Observed, found: &mut Findings) {
+    for server in &observed.servers {
+        let Some((id, missing)) = server.identity().and_then(|it| it.id.zip(it.missing_writes)) else { continue };
+        let what = format!("has acknowledged writes that are missing from the ensemble: {missing} (RK3120)");
+        let next = format!(
+            "Do not empty its disk: it may have the only copy, and `ringkeeper inspect ZOO_CFG --transactions` lists \
+             them there. `ringkeeper rejoin {id}` sets its files aside and lets it back in. Then `ringkeeper export` \
+             and `ringkeeper backup restore` get the writes back. More: `ringkeeper help RingkeeperWritesMissing`"
+        );
+        found.add(Level::Problem, Some(server), what, next);
     }
 }
 
@@ -361,8 +382,8 @@ fn report_out_of_sync(server: &Server, roll: Option<&Roll>, has_quorum: bool, fo
         Answer::Silent(trouble) => {
             (format!("is unhealthy: {trouble}"), "Read its log; `ringkeeper explain CODE` explains each warning.")
         }
-        // The finding about the missing quorum already covers this server.
-        Answer::NotServing if !has_quorum => return,
+        // The finding about the missing quorum or the missing writes already covers this server.
+        Answer::NotServing if !has_quorum || has_missing_writes(server) => return,
         Answer::NotServing => (
             "is looking for a leader or catching up".to_owned(),
             "This is normal after a start. Otherwise read its log, and check the network to the other members.",
@@ -573,6 +594,7 @@ fn report_health_page(server: &Server, health: &serde_json::Value, found: &mut F
             | "RingkeeperMemberDown"
             | "RingkeeperCertificateRejected"
             | "RingkeeperLoginsFail"
+            | "RingkeeperWritesMissing"
             | "RingkeeperTicketRenewalFails" => {}
             // A configuration warning may quote a secret from zoo.cfg, and findings are copied into support bundles. So
             // report only that there are warnings, once per server.

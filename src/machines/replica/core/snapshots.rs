@@ -205,6 +205,11 @@ impl Snapshots {
         self.files.sort_by_key(|file| file.zxid);
     }
 
+    /// The oldest snapshot on disk.
+    pub fn oldest(&self) -> Option<Zxid> {
+        self.files.first().map(|file| file.zxid)
+    }
+
     /// The newest snapshot on disk.
     pub fn newest(&self) -> Option<Zxid> {
         self.files.last().map(|file| file.zxid)

@@ -9,9 +9,11 @@ use ringkeeper_zab::{Leader, Views};
 
 use super::election::voting::Voting;
 use super::events::Context;
+use super::known_commits::KnownCommits;
 use super::learner::dialling::Connector;
 use super::reconfig::membership::Membership;
 use super::wrong_trees::UnconfirmedCopy;
+use crate::replica::recovery::CommitsOnDisk;
 use crate::replica::{ApacheLimits, EnsembleSettings};
 
 pub struct Ensemble {
@@ -28,6 +30,8 @@ pub struct Ensemble {
     /// The protocol extensions that each member has been seen to support.
     pub peers: Peers,
     pub copy: UnconfirmedCopy,
+    /// How far this member's data is committed, and whether the leader lacks any of that.
+    pub commits: KnownCommits,
 }
 
 /// Settings that Apache does not have.
@@ -52,7 +56,7 @@ impl Tuning {
 }
 
 impl Ensemble {
-    pub fn new(settings: EnsembleSettings, seed: u64, now: Instant) -> Ensemble {
+    pub fn new(settings: EnsembleSettings, commits: CommitsOnDisk, seed: u64, now: Instant) -> Ensemble {
         Ensemble {
             tuning: Tuning {
                 hold_ms: limits::ELECTION_HOLD_MS,
@@ -66,6 +70,7 @@ impl Ensemble {
             connector: Connector::new(&settings, seed),
             peers: Peers::default(),
             copy: UnconfirmedCopy::default(),
+            commits: KnownCommits::at_start(commits),
             settings,
         }
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use ringkeeper_state::journal::BatchId;
-use ringkeeper_state::mail::{Service, ToReplica};
+use ringkeeper_state::mail::{MissingWrites, Service, ToReplica};
 use ringkeeper_wire::base::{AuthIds, Epoch, LinkId, Now, ServerId, SessionId};
 
 use super::Member;
@@ -212,6 +212,11 @@ impl Member {
         })
     }
 
+    /// See [`Replica::rejoin`](crate::replica::Replica::rejoin).
+    pub fn on_rejoin(&mut self, turn: &mut Turn<'_>) -> Option<MissingWrites> {
+        self.handle(turn, Member::release_missing_writes)
+    }
+
     /// See [`Replica::end_session`](crate::replica::Replica::end_session).
     pub fn on_end_session(&mut self, session: SessionId, by: &AuthIds, turn: &mut Turn<'_>) -> Ending {
         self.handle(turn, |member, cx| member.end_session(session, by, cx))
@@ -281,6 +286,7 @@ impl Member {
         turn.core.disk().create_pending_snapshot_file(turn.now, turn.out);
         turn.core.disk().write_next_batch(turn.now, turn.out);
         turn.core.send_commits_to_shards(turn.out);
+        self.note_commits(turn.core);
         // Committed transactions are never truncated, so drop their undo records.
         turn.core.forget_checkpoints();
         self.clients.requests.forget_answered(turn.core);

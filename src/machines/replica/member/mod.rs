@@ -20,6 +20,7 @@
 //! | `write_path.rs` | a client's write, from a follower to the leader and back |
 //! | `ensemble.rs`, `peers.rs` | who the other members are, and what they can do |
 //! | `writers.rs` | the notes on who made each transaction |
+//! | `known_commits.rs` | refuses a leader that lacks committed writes |
 //! | `keeper.rs` | ClickHouse Keeper's feature flags and words |
 //! | `election/` | votes, epoch files, and the change from one role to the next |
 //! | `leader/` | leading, and bringing learners up to date (which an observer master does, too) |
@@ -37,6 +38,7 @@ mod epoch_change;
 mod events;
 mod handlers;
 mod keeper;
+mod known_commits;
 mod leader;
 mod learner;
 mod links;
@@ -70,7 +72,7 @@ use self::links::Links;
 use self::role::Role;
 use self::steps::IdleSteps;
 use crate::replica::core::Core;
-use crate::replica::recovery::CheckedEpochs;
+use crate::replica::recovery::{CheckedEpochs, CommitsOnDisk};
 use crate::replica::{EnsembleSettings, PeerEffect, ReplicaSettings};
 
 /// The part of a replica that deals with the other servers. All fields but `role` outlive role changes.
@@ -110,7 +112,7 @@ impl Member {
     /// `prepared` is the data's zxid if `backup restore --data-dir` wrote the data, and nothing was logged since.
     pub fn start(
         settings: EnsembleSettings,
-        epochs: CheckedEpochs,
+        (epochs, commits): (CheckedEpochs, CommitsOnDisk),
         recent: Vec<(Zxid, Bytes)>,
         snapshot_count: usize,
         prepared: Option<Zxid>,
@@ -124,7 +126,7 @@ impl Member {
             data: DataState::at_start(&epochs, snapshot_count, prepared, &settings, core),
             clients: Clients::new(&settings, core.settings.shard_count, now.mono),
             learner_sync: LearnerSync::new(core.zxids.proposed, recent, settings.catch_up.commit_log_count),
-            ensemble: Ensemble::new(settings, seed, now.mono),
+            ensemble: Ensemble::new(settings, commits, seed, now.mono),
             steps: IdleSteps::default(),
             links: Links::default(),
             port_checks: PortChecks::default(),

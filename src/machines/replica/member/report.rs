@@ -13,6 +13,7 @@ use ringkeeper_zab::{Leader, LearnerReport};
 use super::Member;
 use super::election::disk_faults::DISK_FULL;
 use super::events::Context;
+use super::known_commits::WRITES_MISSING;
 use super::links::Links;
 use super::role::Role;
 use crate::admin::Gathered;
@@ -105,7 +106,10 @@ impl Member {
             },
             leading: as_leader.map(|leader| leading(leader, core.telemetry.proposal_sizes, now)),
             disk_lags_at: disk_lags.then_some(on_disk),
-            trouble: if core.storage.snapshots.space.wait() >= SpaceWait::Full {
+            missing_writes: self.ensemble.commits.missing(),
+            trouble: if self.ensemble.commits.missing().is_some() {
+                Some(WRITES_MISSING)
+            } else if core.storage.snapshots.space.wait() >= SpaceWait::Full {
                 Some(DISK_FULL)
             } else if core.storage.snapshots.space.wait() == SpaceWait::AtReserve {
                 Some("the server's disk is nearly full, and writes wait for a purge")

@@ -397,6 +397,7 @@ impl FollowHandler<'_> {
         while let Some(zxid) = next {
             cx.core.telemetry.metrics.count(Counter::LearnerCommitReceivedCount);
             self.on_commit(zxid, cx)?;
+            self.following.on_committed_by_leader(zxid);
             next = cx.steps.pop_learners_commit();
         }
         Ok(())

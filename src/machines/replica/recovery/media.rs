@@ -44,6 +44,10 @@ pub trait BootMedia {
     fn progress_files(&self) -> io::Result<Vec<JournalProgress>> {
         Ok(Vec::new())
     }
+    /// The last commit of this journal that the history has recorded. Up to release 0.7.0, the progress files have none.
+    fn commit_in_history(&self, _journal: u64) -> Option<Zxid> {
+        None
+    }
 }
 
 /// An empty disk.

@@ -3,6 +3,7 @@
 //!
 //! This module only reads, at startup or beside a running server, and keeps no state.
 
+mod commits;
 mod epochs;
 mod lost_quorum;
 mod media;
@@ -12,6 +13,7 @@ mod proof;
 mod rebuild;
 mod stretch;
 
+pub use commits::CommitsOnDisk;
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
 pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};

@@ -21,10 +21,14 @@ pub struct JournalProgress {
     pub accepted: i64,
     /// currentEpoch. 0 on a standalone server.
     pub current: i64,
+    /// The last zxid that a member knew to be committed. It may be ahead of `through`.
+    pub committed: Option<Zxid>,
+    /// Set while a member stays out of its ensemble, because the ensemble lacks its commits after this zxid.
+    pub missing_after: Option<Zxid>,
 }
 
 impl JournalProgress {
-    /// The maximum of these values.
+    /// The furthest position and the highest epochs in these files. The commits are left out (`commits.rs`).
     pub fn of_all(progress_files: &[JournalProgress]) -> JournalProgress {
         let (segment, through) =
             progress_files.iter().map(|progress| (progress.segment, progress.through)).max().unwrap_or_default();
@@ -34,6 +38,7 @@ impl JournalProgress {
             through,
             accepted: highest(|progress| progress.accepted),
             current: highest(|progress| progress.current),
+            ..JournalProgress::default()
         }
     }
 }

@@ -18,6 +18,7 @@ mod links;
 mod memory;
 mod one_member;
 mod promises;
+mod rollbacks;
 mod round_trips;
 mod script;
 mod sessions;

@@ -36,7 +36,7 @@ impl Member {
         if !matches!(self.role, Role::AwaitingDisk) || self.ensemble.voting.is_paused(cx.now.mono) {
             return;
         }
-        if !self.data.is_disk_idle(cx.core) {
+        if self.ensemble.commits.stays_out() || !self.data.is_disk_idle(cx.core) {
             return;
         }
         let Some(last) = self.data.reconcile_with_disk(&self.ensemble, cx) else { return };

@@ -44,6 +44,7 @@ impl Member {
         self.epoch_change.end_plan();
         self.ensemble.voting.on_epoch_begun(epoch);
         self.ensemble.connector.on_epoch_begun();
+        self.ensemble.commits.on_epoch_begun();
         self.stalls.on_epoch_begun();
         self.learner_sync.on_epoch_begun();
         self.diagnostics.on_epoch_begun(epoch, self.ensemble.voting.leader(), &self.role, cx);
@@ -167,6 +168,7 @@ impl Member {
         }
         self.clients.record_connected_members(&self.role, &self.ensemble.settings.view, cx.now.mono);
         self.clients.leases.on_role_ended();
+        self.note_commits(cx.core);
         if let Role::Leading(leader) = std::mem::replace(&mut self.role, Role::AwaitingDisk) {
             self.learner_sync.set_uncommitted(leader.into_outstanding());
         }

@@ -5,7 +5,7 @@
 //! committed the disputed transaction, this member was wrong. It then fetches the leader's snapshot, and sets its own
 //! files aside.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use ringkeeper_state::journal::Durable;
@@ -69,6 +69,8 @@ pub struct Voting {
     /// The tree in memory is damaged, or contains a disputed transaction that is not on disk. The member stays
     /// `AwaitingDisk` until the tree has been reloaded.
     has_digest_mismatch: bool,
+    /// The leaders that lacked writes which this member knows to be committed. Cleared when it joins an epoch.
+    outdated_leaders: BTreeSet<ServerId>,
 }
 
 // The election.
@@ -87,6 +89,7 @@ impl Voting {
             rate_limit_horizon: now,
             digest_mismatches: BTreeMap::new(),
             has_digest_mismatch: false,
+            outdated_leaders: BTreeSet::new(),
         }
     }
 
@@ -210,6 +213,7 @@ impl Voting {
         self.election.on_established(epoch.0);
         self.failed_terms = 0;
         self.digest_mismatches.clear();
+        self.forget_outdated_leaders();
     }
 
     /// Call when leaving a silent leader. That server may be able to send but not to receive. Its votes would still
@@ -386,6 +390,16 @@ impl Voting {
         self.distrust_tree();
     }
 
+    /// The leader lacks committed writes. As in a dispute, this member votes for any other server.
+    pub fn reject_outdated_leader(&mut self, now: Instant) {
+        self.outdated_leaders.insert(self.leader());
+        self.paused_until = now.plus_ms(DIGEST_MISMATCH_PAUSE_MS);
+    }
+
+    pub fn forget_outdated_leaders(&mut self) {
+        self.outdated_leaders.clear();
+    }
+
     /// The tree is reloaded from disk before the next role.
     pub fn distrust_tree(&mut self) {
         self.has_digest_mismatch = true;
@@ -409,9 +423,11 @@ impl Voting {
         self.paused_until = self.paused_until.max(now.plus_ms(pause_ms));
     }
 
-    /// Whether this is a vote for a disputed leader or for a server of another ensemble.
+    /// Whether this is a vote for a disputed or outdated leader, or for a server of another ensemble.
     pub fn is_for_rejected_candidate(&self, vote: &Notification) -> bool {
-        let is_rejected = self.digest_mismatches.contains_key(&vote.leader) || self.mesh.is_foreign(vote.leader);
+        let is_rejected = self.digest_mismatches.contains_key(&vote.leader)
+            || self.outdated_leaders.contains(&vote.leader)
+            || self.mesh.is_foreign(vote.leader);
         // Accept reports from servers that already follow or lead: they show what the majority has decided. A
         // notification without a zxid is not a vote.
         vote.state == PeerState::Looking && vote.zxid != Zxid::NONE && is_rejected

@@ -21,6 +21,9 @@ use crate::replica::member::wrong_trees::UnconfirmedCopy;
 
 /// Apache's digest is wrong only while writes are outstanding. A mismatch that lasts this long is real.
 const PERSISTENT_MISMATCH_MS: u64 = 10_000;
+/// A mismatch is suspect too if no digest has matched since a DIFF, and no write has come for this long. The DIFF may
+/// have continued another lineage, whose writes have the same zxids.
+const IDLE_MISMATCH_MS: u64 = 1_000;
 /// Two followers may both have received a wrong snapshot. If they left together, the leader could lose its quorum. So
 /// they leave this far apart, in the order of their ids.
 const STAGGER_MS: u64 = 2_000;
@@ -55,11 +58,13 @@ pub struct Digests {
     is_fuzzy: bool,
     /// The current series of mismatches. Any matching digest clears it.
     mismatch: Option<Mismatch>,
+    /// On this link, a digest has matched or the tree came as a snapshot.
+    has_common_state: bool,
 }
 
 impl Digests {
     pub fn on_snapshot(&mut self) {
-        self.is_fuzzy = true;
+        (self.is_fuzzy, self.has_common_state) = (true, true);
     }
 
     pub fn on_up_to_date(&mut self) {
@@ -87,6 +92,7 @@ impl Digests {
         };
         if leader_digest.tree == digest {
             (self.is_fuzzy, self.mismatch, ensemble.copy) = (false, None, UnconfirmedCopy::default());
+            self.has_common_state = true;
             return DigestCheck::LogUnchanged;
         }
         // The leader's software may be unknown before UPTODATE, so any snapshot is treated as fuzzy.
@@ -177,9 +183,11 @@ pub fn resync_if_quorum_remains(
         return Ok(());
     }
     let is_copy_wrong = ensemble.copy.is_wrong && ensemble.leader_ability(&following.learner) != Ability::PlainZab;
+    let has_common_state = following.digests.has_common_state;
     let is_due = |mismatch: &Mismatch| {
         if !is_copy_wrong {
-            return mismatch.last.millis_since(mismatch.since) >= PERSISTENT_MISMATCH_MS;
+            return mismatch.last.millis_since(mismatch.since) >= PERSISTENT_MISMATCH_MS
+                || !has_common_state && cx.now.mono.millis_since(mismatch.last) >= IDLE_MISMATCH_MS;
         }
         let earlier = ensemble.settings.view.voters().filter(|voter| *voter != leader && *voter < ensemble.settings.me);
         cx.now.mono.millis_since(mismatch.since) >= earlier.count() as u64 * STAGGER_MS

@@ -51,6 +51,8 @@ pub struct Following {
     master: Option<Box<ObserverMaster>>,
     /// The last zxid that the leader has reported as committed. Clients see those commits only after UPTODATE.
     committed: Zxid,
+    /// As `committed`, but without early commits.
+    committed_by_leader: Zxid,
     /// UPTODATE has been handled. Never reset.
     is_up_to_date: bool,
     /// Sessions that were touched since the last report, with their timeouts.
@@ -80,6 +82,7 @@ impl Following {
             has_lease: false,
             master: None,
             committed: Zxid::ZERO,
+            committed_by_leader: Zxid::ZERO,
             is_up_to_date: false,
             unreported_sessions: BTreeMap::new(),
             designated: None,
@@ -158,6 +161,18 @@ impl Following {
         let is_new = zxid > self.committed;
         self.committed = self.committed.max(zxid);
         is_new
+    }
+
+    /// Records that the leader itself counts `zxid` as committed, once it has a quorum.
+    #[inline]
+    pub fn on_committed_by_leader(&mut self, zxid: Zxid) {
+        self.committed_by_leader = self.committed_by_leader.max(zxid);
+    }
+
+    /// Valid after UPTODATE, which commits all earlier epochs.
+    #[inline]
+    pub fn committed_by_leader(&self) -> Zxid {
+        self.committed_by_leader.max(self.epoch().begin())
     }
 
     /// Records that the next commit activates a list of servers under which `leader` leads.

@@ -4,7 +4,7 @@
 //! Clients see none of the synchronized data before UPTODATE, because that data is committed only once a quorum follows
 //! the leader.
 //!
-//! `truncation.rs` and `rejoin.rs` have TRUNC, and `replacement.rs` has SNAP.
+//! `truncation.rs` and `rejoin.rs` have TRUNC, and `replacement.rs` has SNAP. `known_commits.rs` checks both first.
 //!
 //! Source: ZK: Learner.syncWithLeader, Follower, Observer, FollowerZooKeeperServer.
 
@@ -101,8 +101,13 @@ impl Member {
             LearnerEffect::Diff => {
                 tracing::info!(mode = "Diff", after = %cx.core.zxids.proposed, "synchronizing");
                 following.continue_from(cx.core.zxids.proposed);
+                following.on_committed_by_leader(cx.core.zxids.proposed);
             }
-            LearnerEffect::Truncate { to } => handler.on_truncate(to, cx),
+            LearnerEffect::Truncate { to } => {
+                handler.check_truncation(to, cx)?;
+                handler.following.on_committed_by_leader(to);
+                handler.on_truncate(to, cx);
+            }
             // During a rejoin, the same leader repeats proposals that this follower has logged already.
             LearnerEffect::Proposal { zxid, record } if handler.following.rejoin.is_some() => {
                 handler.on_repeated_proposal(zxid, record, cx)
@@ -111,10 +116,18 @@ impl Member {
             LearnerEffect::Settle { .. } | LearnerEffect::Inform { .. } if handler.following.rejoin.is_some() => {
                 return Err(RoleExit::dropping_clients("the leader lacks proposals of its own epoch"));
             }
-            LearnerEffect::Snapshot { zxid } => following.sync.await_snapshot(zxid, cx.core),
-            LearnerEffect::Stream { bytes } => {
-                handler.on_snapshot_bytes(&bytes, &mut self.epoch_change, &mut self.diagnostics, cx)?
+            LearnerEffect::Snapshot { zxid } => {
+                handler.check_leaders_zxid(zxid, cx)?;
+                following.on_committed_by_leader(zxid);
+                following.sync.await_snapshot(zxid, cx.core);
             }
+            LearnerEffect::Stream { bytes } => handler.on_snapshot_bytes(
+                &bytes,
+                self.data.epochs.current(),
+                &mut self.epoch_change,
+                &mut self.diagnostics,
+                cx,
+            )?,
             // NEWLEADER.
             LearnerEffect::Settle { config } => {
                 // Mark this member's record of touches as incomplete, until the new leader has sent its own record.
@@ -140,6 +153,7 @@ impl Member {
             LearnerEffect::Inform { zxid, record } => {
                 let upgraded = handler.on_proposal(zxid, record, cx)?;
                 handler.on_commit(zxid, cx)?;
+                handler.following.on_committed_by_leader(zxid);
                 if let Some(upgraded) = upgraded {
                     self.resume_handshakes(upgraded, cx);
                 }

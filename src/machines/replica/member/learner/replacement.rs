@@ -22,10 +22,11 @@ const REPLACED: &str = "this server's data is replaced";
 
 impl FollowHandler<'_> {
     /// Handles the next bytes of the leader's snapshot. Once the snapshot is complete, it replaces the state in memory.
-    /// Any bytes after its end are packets, which go to the Zab learner.
+    /// Any bytes after its end are packets, which go to the Zab learner. `current` is this member's currentEpoch.
     pub fn on_snapshot_bytes(
         &mut self,
         bytes: &[u8],
+        current: Epoch,
         epoch_change: &mut EpochChange,
         diagnostics: &mut Diagnostics,
         cx: &mut Context<'_>,
@@ -36,9 +37,11 @@ impl FollowHandler<'_> {
             Err(what) => return Err(RoleExit::dropping_clients(format!("the leader's snapshot is bad: {what}"))),
         };
         tracing::info!(zxid = %loaded.zxid, znodes = loaded.tree.znode_count(), "snapshot received");
+        let is_contradicted = self.check_snapshot(&loaded, current, cx)?;
         let voting = &self.ensemble.voting;
         diagnostics.on_snapshot(voting.leader(), cx.now);
-        self.following.sync.decide_old_file_retention(&loaded, self.ensemble, cx.core);
+        self.following.sync.decide_old_file_retention(&loaded, is_contradicted, self.ensemble, cx.core);
+        self.ensemble.commits.set_has_snapshot(true);
         self.following.digests.on_snapshot();
         self.ensemble.copy.on_snapshot();
         cx.core.replace(loaded.into(), cx.out);
@@ -56,6 +59,7 @@ impl Member {
         // The reloaded tree may differ from the last snapshot that a leader sent. So forget what is known about that
         // snapshot.
         self.ensemble.copy = UnconfirmedCopy::default();
+        self.ensemble.commits.set_has_snapshot(false);
         match what {
             // Memory differed from the disk, after a snapshot that was not written or a digest mismatch.
             Reload::All => match state {
@@ -141,6 +145,7 @@ impl Member {
     /// Called when the new data is durable. Its snapshot makes `epoch` the current epoch.
     pub(in super::super) fn on_replacement_durable(&mut self, epoch: Epoch, cx: &mut Context<'_>) {
         self.data.may_vote = true;
+        self.ensemble.commits.on_replacement_durable();
         let Role::Following(following) = &mut self.role else {
             // No Zab learner is left to write currentEpoch, so do it here. After a start with damaged data
             // (`may_file_be_stale`), the file may be behind the value in memory, so it is written even for the same

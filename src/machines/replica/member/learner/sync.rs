@@ -51,20 +51,32 @@ impl Synchronization {
         }
     }
 
-    /// Decides whether the old files and their history are kept when `snapshot` replaces the data.
-    pub fn decide_old_file_retention(&mut self, snapshot: &Loaded, ensemble: &Ensemble, core: &Core) {
-        let (last, voting) = (core.zxids.proposed, &ensemble.voting);
+    /// Decides whether the old files and their history are kept when `snapshot` replaces the data. `is_contradicted`
+    /// means that the snapshot lacks a committed write of that data, as after a restore.
+    pub fn decide_old_file_retention(
+        &mut self,
+        snapshot: &Loaded,
+        is_contradicted: bool,
+        ensemble: &Ensemble,
+        core: &Core,
+    ) {
+        let voting = &ensemble.voting;
         let has_digest_differed = voting.digest_mismatch_with(voting.leader()).is_some() || ensemble.copy.is_wrong;
-        // The snapshot ends before this server's last transaction. A `last` with counter 0 does not count, because it
-        // only marks the start of an epoch.
-        let ends_before_own_log = snapshot.zxid < last && last.counter() > 0;
-        let has_data = last > Zxid::ZERO;
-        let is_unrelated = || !snapshot.tree.may_continue(&core.tree, last);
-        self.keeps_old_files = has_data && (has_digest_differed || ends_before_own_log || is_unrelated());
+        // Dropping the proposals after this zxid is normal. With counter 0 it only marks the start of an epoch.
+        let compared = ensemble.commits.compared_through(core);
+        let ends_before_own_log = snapshot.zxid < compared && compared.counter() > 0;
+        // Without an identity or a common znode, nothing shows that the two trees are related.
+        let is_unrelated = !voting.credentials.is_agreed()
+            && core.tree.has_users_znodes()
+            && !snapshot.tree.shares_users_znodes_with(&core.tree);
+        let is_released = ensemble.commits.is_released();
+        let may_lack_writes = is_contradicted || has_digest_differed || ends_before_own_log || is_unrelated;
+        let has_data = core.zxids.proposed > Zxid::ZERO;
+        self.keeps_old_files = has_data && (may_lack_writes || is_released);
         // If the old data does not fit the snapshot, it may be from another ensemble. An agreed ensemble identity rules
         // that out, because members with different identities refuse each other.
         let may_be_other_ensemble = self.keeps_old_files && !voting.credentials.is_agreed();
-        self.drops_history = has_digest_differed || may_be_other_ensemble;
+        self.drops_history = has_digest_differed || may_be_other_ensemble || is_released;
     }
 
     pub fn on_new_leader(&mut self, learner: &mut Learner, cx: &mut Context<'_>) {

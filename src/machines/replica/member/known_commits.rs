@@ -1,0 +1,247 @@
+//! A member never discards a write that it knows to be committed (`zab/quorum.md`, section 8.4).
+//!
+//! A quorum of outdated disks can elect a leader that lacks such writes. That leader's TRUNC or SNAP would destroy what
+//! may be the only copy. So a learner checks both before it changes its memory or its disk. If writes are missing, it
+//! refuses the leader, and stays out of the ensemble until the operator runs `ringkeeper rejoin`.
+
+use ringkeeper_state::mail::MissingWrites;
+use ringkeeper_state::snapshot::Loaded;
+use ringkeeper_wire::base::{Epoch, Instant, Zxid};
+use ringkeeper_wire::marks::mark;
+
+use super::Member;
+use super::events::Context;
+use super::handlers::FollowHandler;
+use super::role::{Role, RoleExit};
+use crate::replica::core::Core;
+use crate::replica::recovery::CommitsOnDisk;
+
+pub const WRITES_MISSING: &str = "the server has acknowledged writes that the ensemble lacks, and stays out of it";
+
+/// The pause before a member asks a leader again that may only be slow to apply its commits.
+const LAGGING_LEADER_PAUSE_MS: u64 = 1_000;
+
+pub struct KnownCommits {
+    /// Everything up to here in this member's lineage is committed. With counter 0 it names no transaction, and another
+    /// member may know the same state by a lower zxid.
+    through: Zxid,
+    /// `through` has followed the commits. Otherwise it is only what the data proves, and may be far behind.
+    is_tracked: bool,
+    standing: Standing,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Standing {
+    Agreed,
+    /// Since this time, an Apache leader has been behind within its own epoch. It may not have applied its commits yet.
+    LeaderLags(Instant),
+    /// A leader without a quorum lacks writes. This member votes for any other server, so that the majority decides.
+    Contested(MissingWrites),
+    /// A quorum follows a leader that lacks writes, and may acknowledge newer ones. This member's election could erase
+    /// those, so it takes no part in anything. This survives a restart.
+    StaysOut(MissingWrites),
+    /// The operator has allowed a leader's snapshot to replace the data. The old files are set aside.
+    Released {
+        /// What the member stayed out for. A restart before the data is replaced returns to that standing.
+        stayed_out_for: Option<MissingWrites>,
+        /// The snapshot is in memory.
+        has_snapshot: bool,
+    },
+}
+
+impl KnownCommits {
+    pub fn at_start(CommitsOnDisk { recorded, proven, missing_after }: CommitsOnDisk) -> KnownCommits {
+        let through = recorded.map_or(proven, |recorded| recorded.max(proven));
+        let missing = missing_after.filter(|after| *after < through && mark("a member stays out after a restart"));
+        let standing = missing.map_or(Standing::Agreed, |after| {
+            let missing = MissingWrites { after, through };
+            log_missing(missing);
+            Standing::StaysOut(missing)
+        });
+        KnownCommits { through, is_tracked: recorded.is_some(), standing }
+    }
+
+    /// The values of `committed` and `missing_after` for the progress files.
+    pub fn to_record(&self) -> (Option<Zxid>, Option<Zxid>) {
+        let missing = match self.standing {
+            Standing::StaysOut(missing) => Some(missing),
+            Standing::Released { stayed_out_for, .. } => stayed_out_for,
+            Standing::Agreed | Standing::LeaderLags(_) | Standing::Contested(_) => None,
+        };
+        (self.is_tracked.then_some(self.through), missing.map(|missing| missing.after))
+    }
+
+    /// The writes that wait for the operator's decision.
+    pub fn missing(&self) -> Option<MissingWrites> {
+        match self.standing {
+            Standing::Contested(missing) | Standing::StaysOut(missing) => Some(missing),
+            Standing::Agreed | Standing::LeaderLags(_) | Standing::Released { .. } => None,
+        }
+    }
+
+    pub fn stays_out(&self) -> bool {
+        matches!(self.standing, Standing::StaysOut(_))
+    }
+
+    pub fn is_released(&self) -> bool {
+        matches!(self.standing, Standing::Released { .. })
+    }
+
+    /// The zxid up to which a snapshot is compared with this member's tree. Dropping later proposals is normal, and no
+    /// reason to keep the old files.
+    pub fn compared_through(&self, core: &Core) -> Zxid {
+        if self.is_tracked { self.through.min(core.zxids.proposed) } else { core.zxids.proposed }
+    }
+
+    pub fn on_epoch_begun(&mut self) {
+        self.standing = Standing::Agreed;
+    }
+
+    /// The state in memory is now a leader's snapshot, or is again the state on the disk.
+    pub fn set_has_snapshot(&mut self, is_snapshot: bool) {
+        if let Standing::Released { has_snapshot, .. } = &mut self.standing {
+            *has_snapshot = is_snapshot;
+        }
+    }
+
+    /// The state in memory has replaced the data on the disk.
+    pub fn on_replacement_durable(&mut self) {
+        if let Standing::Released { has_snapshot: true, .. } = self.standing {
+            *self = KnownCommits::at_start(CommitsOnDisk::default());
+        }
+    }
+}
+
+fn log_missing(MissingWrites { after, through }: MissingWrites) {
+    tracing::error!(
+        code = "RK3120", %after, %through,
+        "acknowledged writes are missing from the ensemble: this member has them, keeps its files and does not follow \
+         the leader. Do not empty its disk; see `ringkeeper help RingkeeperWritesMissing`"
+    );
+}
+
+impl Member {
+    /// Takes note of this turn's commits.
+    #[inline]
+    pub(super) fn note_commits(&mut self, core: &Core) {
+        let committed = match &self.role {
+            // During a restore, the core counts the backup as committed before any other member has it.
+            Role::Leading(leader) if leader.is_established() && !core.restore.is_under_way() => core.zxids.committed,
+            // An early commit does not count. Its leader may still send a TRUNC below it, and then repeat the proposal.
+            Role::Following(following) if following.is_up_to_date() => following.committed_by_leader(),
+            _ => return,
+        };
+        // `committed` may be the start of an epoch. The end of the log is then the last transaction before it.
+        let has_journal = self.ensemble.settings.writes_journal();
+        let last = if has_journal { core.storage.journal.last_appended() } else { core.zxids.proposed };
+        let commits = &mut self.ensemble.commits;
+        (commits.through, commits.is_tracked) = (commits.through.max(committed.min(last)), true);
+    }
+
+    /// Lets the leader's data replace this member's. Returns the writes that the operator thereby gives up, if any.
+    pub(super) fn release_missing_writes(&mut self, cx: &mut Context<'_>) -> Option<MissingWrites> {
+        let commits = &mut self.ensemble.commits;
+        let missing = commits.missing()?;
+        let stayed_out_for = commits.stays_out().then_some(missing);
+        commits.standing = Standing::Released { stayed_out_for, has_snapshot: false };
+        // A member that has only contested a leader keeps its vote, because that leader needs it for a quorum.
+        if stayed_out_for.is_some() && mark("a released member has no vote") {
+            self.data.may_vote = false;
+        }
+        self.ensemble.voting.forget_outdated_leaders();
+        tracing::warn!(
+            code = "RK3121", after = %missing.after, through = %missing.through,
+            "the operator lets this member rejoin: it sets its files aside, and copies the leader's data"
+        );
+        self.seek_leader_when_disk_idle(cx);
+        Some(missing)
+    }
+}
+
+impl FollowHandler<'_> {
+    /// Checks the zxid of a TRUNC, before anything is truncated.
+    pub fn check_truncation(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        if self.ensemble.commits.is_released() && mark("a released member does not truncate") {
+            // A truncation would change the files in place. Only a snapshot leaves them whole.
+            self.ensemble.connector.ask_for_snapshot();
+            self.ensemble.voting.reappoint_leader();
+            return Err(RoleExit::dropping_clients("this server requests a snapshot, to set its own files aside"));
+        }
+        self.check_leaders_zxid(to, cx)
+    }
+
+    /// Checks the zxid at which the leader's data is to take over, by TRUNC or SNAP. A restore and `recover` pass,
+    /// because they continue above every zxid of the data that they discard.
+    pub fn check_leaders_zxid(&mut self, zxid: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        let (commits, now) = (&mut self.ensemble.commits, cx.now.mono);
+        let through = commits.through;
+        let is_behind = zxid < through && through.counter() > 0 && !commits.is_released();
+        if !is_behind || !mark("a member refuses a leader that is behind its commits") {
+            return Ok(());
+        }
+        if self.following.epoch() > Epoch::of(through) {
+            return Err(self.refuse_leader(zxid, cx));
+        }
+        // Apache sends COMMIT before it applies a transaction, and synchronizes a learner from what it has applied. An
+        // observer may not know what its master runs.
+        if self.ensemble.settings.observer || self.ensemble.voting.votes_like_apache(self.following.source()) {
+            let since = if let Standing::LeaderLags(since) = commits.standing { since } else { now };
+            if now.millis_since(since) < self.ensemble.settings.sync_ms() {
+                commits.standing = Standing::LeaderLags(since);
+                // A DIFF would not show whether the leader has meanwhile given the same zxids to other writes.
+                self.ensemble.connector.ask_for_snapshot();
+                self.ensemble.voting.pause_until(now.plus_ms(LAGGING_LEADER_PAUSE_MS));
+                return Err(RoleExit::holding_clients("the leader is behind this server's last commit"));
+            }
+        }
+        // Two leaders have had this epoch, so none of its zxids means the same write to both.
+        Err(self.refuse_leader(zxid.min(Epoch::of(through).begin()), cx))
+    }
+
+    /// Compares a snapshot with the tree that it is to replace. Returns whether the snapshot contradicts that tree for
+    /// a reason that may be harmless, such as a restore. `current` is this member's currentEpoch.
+    pub fn check_snapshot(&mut self, loaded: &Loaded, current: Epoch, cx: &mut Context<'_>) -> Result<bool, RoleExit> {
+        let (core, commits, voting) = (&*cx.core, &self.ensemble.commits, &self.ensemble.voting);
+        let Some(differing) = loaded.tree.contradicts(&core.tree, commits.compared_through(core)) else {
+            return Ok(false);
+        };
+        // A restore and `recover` begin a new epoch, end all sessions, and leave no journal from which a DIFF could
+        // have led to a digest mismatch.
+        let is_accident = self.following.epoch() <= current
+            || loaded.sessions.iter().any(|(session, _)| core.sessions.table.contains(*session))
+            || voting.digest_mismatch_with(voting.leader()).is_some();
+        // A tree that came as a snapshot or by an import may have been wrong from the start, and the majority repairs
+        // it. Only the writes that this member has logged since are beyond doubt.
+        let has_logged_it = core.storage.snapshots.oldest().is_none_or(|oldest| oldest < *differing.end())
+            && !self.ensemble.copy.is_wrong;
+        let lacks_writes = loaded.zxid < commits.through || is_accident && has_logged_it;
+        if lacks_writes
+            && commits.is_tracked
+            && !commits.is_released()
+            && mark("a member refuses a snapshot that contradicts its commits")
+        {
+            return Err(self.refuse_leader(Zxid(differing.start().0 - 1).max(Zxid::ZERO), cx));
+        }
+        Ok(true)
+    }
+
+    /// The leader lacks the commits after `after`.
+    #[cold]
+    fn refuse_leader(&mut self, after: Zxid, cx: &mut Context<'_>) -> RoleExit {
+        let (commits, voting) = (&mut self.ensemble.commits, &mut self.ensemble.voting);
+        let missing = MissingWrites { after, through: commits.through };
+        if commits.missing() != Some(missing) {
+            log_missing(missing);
+        }
+        // Voters report a leader's own epoch once a quorum has synchronized with it, and its previous epoch until then.
+        let has_quorum = Epoch(voting.election().vote().peer_epoch) >= self.following.epoch();
+        if has_quorum {
+            // What the data proves is now recorded too, so that a restart finds the same writes missing.
+            (commits.standing, commits.is_tracked) = (Standing::StaysOut(missing), true);
+        } else {
+            commits.standing = Standing::Contested(missing);
+            voting.reject_outdated_leader(cx.now.mono);
+        }
+        RoleExit::dropping_clients("the leader lacks writes that this server knows to be committed")
+    }
+}

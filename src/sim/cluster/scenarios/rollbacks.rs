@@ -1,0 +1,183 @@
+//! Scenarios in which two of three members are rolled back, so that only the third has some acknowledged writes.
+
+use ringkeeper_wire::base::{Zxid, open_acl};
+
+use super::script::{Script, Step, create};
+use super::{Plan, assert_no_violation, fault_free_plan, run_script, scenario, seeds};
+use crate::cluster::rollbacks::LostWrites;
+use crate::failure::violation;
+use crate::run::Invariant;
+
+/// When the lost writes were made.
+#[derive(Clone, Copy, PartialEq)]
+enum Lost {
+    /// At the end of the last epoch that the other members know.
+    InKnownEpoch,
+    /// In an epoch that the other members have never heard of, and therefore use again.
+    InReusedEpoch,
+    /// As `InKnownEpoch`, but the intact member has also logged a later epoch, and has lost its progress files.
+    ProvenByLaterEpoch,
+}
+
+fn create_some(s: &mut Script, member: usize, name: &str, count: usize) -> Step {
+    s.connect_to(member)?;
+    (0..count).try_for_each(|number| s.request(create(&format!("/{name}{number}"), &open_acl())))?;
+    s.wait_ms(500)
+}
+
+/// Lets the ensemble commit five writes, and rolls all but one member back to the time before. Those then serve
+/// `newer_count` other writes. Returns the intact member, which is still down, and the last commit that it knows of.
+fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(usize, Zxid)> {
+    let mut before = Script::new(s.options, |_| s.plan.clone());
+    before.start_all()?;
+    let [leader, intact, other] = s.roles();
+    for run in [&mut before, &mut *s] {
+        create_some(run, intact, "common", 2)?;
+    }
+    if lost == Lost::InReusedEpoch {
+        before.stop(leader);
+        before.until("the others serve", |it| it.epoch() > s.epoch() && it.serves(intact))?;
+    }
+    create_some(&mut before, intact, "lost", 5)?;
+    let last_known = Zxid(before.members[intact].durable);
+    if lost == Lost::ProvenByLaterEpoch {
+        before.hand_over_to(other)?;
+        before.await_all_serving()?;
+        create_some(&mut before, intact, "unknown", 1)?;
+        before.members[intact].epochs.progress_files = [None; 2];
+    }
+    before.stop(intact);
+    (0..3).for_each(|member| s.stop(member));
+    let (from, to) = (&before.members[intact], &mut s.members[intact]);
+    (to.disk, to.epochs) = (from.disk.clone(), from.epochs.clone());
+    (to.durable, to.logged_zxid) = (from.durable, from.logged_zxid);
+    to.file_faults.lost_writes = Some(LostWrites::default());
+    s.wait_ms(2_000)?;
+    s.boot(leader)?;
+    s.boot(other)?;
+    s.await_all_serving()?;
+    if lost == Lost::ProvenByLaterEpoch {
+        // Skip the intact member's last epoch.
+        s.make_leader(if s.roles() == [leader] { other } else { leader })?;
+    }
+    create_some(s, leader, "newer", newer_count)?;
+    Ok((intact, last_known))
+}
+
+/// Starts the intact member, which must report its writes up to `last`.
+fn must_report(s: &mut Script, intact: usize, last: Zxid) -> Step {
+    s.boot(intact)?;
+    s.until_or_violate(&[80], "the member reports the missing writes", |s| {
+        let missing = s.members[intact].server.as_ref().and_then(|it| it.machine.missing_writes());
+        missing.is_some_and(|it| it.through == last && it.after.0 <= last.0 - 5)
+    })?;
+    s.wait_ms(3_000)
+}
+
+fn rejoin(s: &mut Script, intact: usize) -> Step {
+    s.replica_turn(intact, |replica, now, out| _ = replica.rejoin(now, out))
+}
+
+/// The member must catch up, and then be an ordinary member, also after a restart.
+fn must_serve_again(s: &mut Script, intact: usize) -> Step {
+    s.await_all_serving()?;
+    if s.has_lost_writes(intact) {
+        return Err(violation!([80], "the member serves its own lineage"));
+    }
+    s.restart(intact)?;
+    s.await_all_serving()?;
+    s.make_leader(intact)?;
+    create_some(s, intact, "last", 1)
+}
+
+fn report_and_rejoin(lost: Lost, newer_count: usize) -> impl Fn(&mut Script) -> Step {
+    move |s| {
+        let (intact, last) = roll_back_majority(s, lost, newer_count)?;
+        must_report(s, intact, last)?;
+        rejoin(s, intact)?;
+        must_serve_again(s, intact)
+    }
+}
+
+fn with_snapshots() -> Plan {
+    Plan { snapshots_only: true, ..fault_free_plan() }
+}
+
+#[test]
+fn a_member_keeps_the_writes_that_its_leader_wants_truncated() {
+    let mark = "a member refuses a leader that is behind its commits";
+    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::InKnownEpoch, 1));
+    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::InReusedEpoch, 1));
+}
+
+#[test]
+fn a_member_without_progress_files_keeps_the_writes_of_its_earlier_epochs() {
+    let mark = "a proposal proves the earlier epochs";
+    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::ProvenByLaterEpoch, 1));
+}
+
+/// The leader has more writes in the reused epoch, so it sends a DIFF. The digests differ, and a snapshot follows.
+#[test]
+fn a_member_keeps_the_writes_whose_zxids_were_given_out_again() {
+    let mark = "a member refuses a snapshot that contradicts its commits";
+    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::InReusedEpoch, 9));
+}
+
+/// The client's session is in the snapshot, so no restore can explain the missing writes.
+#[test]
+fn a_member_keeps_the_writes_that_a_snapshot_of_a_later_epoch_lacks() {
+    let mark = "a member refuses a snapshot that contradicts its commits";
+    scenario(&with_snapshots(), mark, Invariant(80), report_and_rejoin(Lost::InKnownEpoch, 9));
+}
+
+/// The member has the highest zxid, and would win the election.
+#[test]
+fn a_member_with_missing_writes_is_never_elected() {
+    for mark in ["a member stays out after a restart", "a released member has no vote"] {
+        scenario(&fault_free_plan(), mark, Invariant(80), |s| {
+            let (intact, last) = roll_back_majority(s, Lost::InReusedEpoch, 1)?;
+            must_report(s, intact, last)?;
+            let [leader] = s.roles();
+            s.stop(leader);
+            s.restart(intact)?;
+            s.wait_ms(5_000)?;
+            rejoin(s, intact)?;
+            s.wait_ms(5_000)?;
+            s.boot(leader)?;
+            must_serve_again(s, intact)
+        });
+    }
+}
+
+/// The leader needs the member for its quorum, so the member keeps its vote and gets a TRUNC after `rejoin`.
+#[test]
+fn a_member_that_rejoins_a_leader_without_a_quorum_sets_its_files_aside() {
+    scenario(&fault_free_plan(), "a released member does not truncate", Invariant(80), |s| {
+        let (intact, last) = roll_back_majority(s, Lost::InKnownEpoch, 1)?;
+        let other = (0..3).find(|member| *member != intact && s.roles() != [*member]).expect("there are three");
+        s.stop(other);
+        s.wait_ms(15_000)?;
+        must_report(s, intact, last)?;
+        rejoin(s, intact)?;
+        s.await_all_serving()?;
+        s.boot(other)?;
+        must_serve_again(s, intact)
+    });
+}
+
+#[test]
+fn a_member_that_was_down_during_a_restore_rejoins_by_itself() {
+    for seed in seeds() {
+        assert_no_violation(run_script(seed, &fault_free_plan(), &|s: &mut Script| {
+            let [leader, absent] = s.roles();
+            create_some(s, leader, "kept", 2)?;
+            let backup = s.take_backup(leader).expect("everything is committed");
+            create_some(s, leader, "discarded", 5)?;
+            s.stop(absent);
+            s.send_backup(leader, backup)?;
+            s.until("the backup is restored", |s| s.summary.restores == 1)?;
+            s.boot(absent)?;
+            s.await_all_serving()
+        }));
+    }
+}

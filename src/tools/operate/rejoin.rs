@@ -1,0 +1,58 @@
+//! `ringkeeper rejoin`: lets a member back in that stays out because it has acknowledged writes that its ensemble lacks.
+
+use clap::Args;
+use ringkeeper_sys::outln;
+use serde_json::Value;
+
+use super::admin_port::AdminPort;
+use super::server_list;
+use crate::admin::missing_writes;
+use crate::error::{Explain, Outcome};
+
+#[derive(Clone, Debug, Args)]
+pub struct RejoinArgs {
+    /// The id of the member, as `ringkeeper status` shows it.
+    id: u64,
+
+    #[command(flatten)]
+    server: AdminPort,
+}
+
+pub fn rejoin(args: &RejoinArgs) -> Outcome {
+    let (answer, id) = (ask(args).or_code("RK3122")?, args.id);
+    match missing_writes(&answer) {
+        Some(missing) => {
+            outln!(
+                "Server {id} rejoins. It sets its files aside in ringkeeper/replaced.*, and copies the leader's data."
+            );
+            outln!("The ensemble still lacks {missing}. To get them back: `ringkeeper help RingkeeperWritesMissing`");
+        }
+        None => outln!("Server {id} reports no missing writes: nothing to do."),
+    }
+    Ok(())
+}
+
+/// Asks the named admin ports, and then those of the other members, until the right member answers.
+fn ask(args: &RejoinArgs) -> Result<Value, String> {
+    let target = format!("/rejoin?server={}", args.id);
+    let others = std::iter::once(()).flat_map(|()| args.server.ask_others("POST", &target).into_iter().flatten());
+    let (mut answered, mut problems) = (Vec::new(), Vec::new());
+    for answer in args.server.ask_each("POST", &target)?.chain(others) {
+        match answer {
+            Ok(answer) if answer["server"] == args.id => return Ok(answer),
+            Ok(answer) => answered.extend(answer["server"].as_i64()),
+            Err(refusal) => problems.push(refusal.error),
+        }
+    }
+    answered.sort_unstable();
+    answered.dedup();
+    if !answered.is_empty() {
+        problems.push(format!(
+            "only {} answered; name the admin port of server {} in --admin",
+            server_list(answered),
+            args.id
+        ));
+    }
+    problems.dedup();
+    Err(problems.join("; "))
+}
