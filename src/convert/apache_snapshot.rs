@@ -10,11 +10,12 @@ use std::path::Path;
 use ringkeeper_machines::replica::RestoreLimits;
 use ringkeeper_state::snapshot::{Frozen, Provenance, SnapshotError, StreamReader, stream};
 use ringkeeper_state::tree::{SnapshotNode, Tree, TreeRules};
-use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
+use ringkeeper_wire::base::{Acl, Id, SessionId, WallMs, Zxid};
 use ringkeeper_wire::codec::Writer;
 use ringkeeper_wire::codec::txn::DIGEST_VERSION;
 use simd_adler32::Adler32;
 
+use super::backup::Stamps;
 use super::{ConvertError, Progress, compression};
 
 pub(super) const MAGIC: i32 = 0x5a4b_534e;
@@ -77,9 +78,52 @@ pub(super) fn read_from(
     rules: Rules,
     progress: &mut Progress,
 ) -> Result<ApacheSnapshot, ConvertError> {
+    read_with(source, path, |input| read_all(input, rules, progress))
+}
+
+/// Visits the znodes without building a tree, and checks every checksum. Returns the last zxid and the ensemble.
+pub(super) fn scan(
+    source: impl Read,
+    path: &Path,
+    visit: &mut dyn FnMut(&str, Stamps),
+) -> Result<(Zxid, Provenance), ConvertError> {
+    read_with(source, path, |input| {
+        read_header(input)?;
+        for _ in 0..input.i32()? {
+            let _session_and_timeout = (input.i64()?, input.i32()?);
+        }
+        let (mut provenance, mut value) = (None, Vec::new());
+        for _ in 0..input.i32()? {
+            let _list_id = input.i64()?;
+            for _ in 0..input.i32()? {
+                let entry = Acl { perms: input.i32()?, id: Id::new(&input.string()?, &input.string()?) };
+                provenance = Provenance::of_list(&[entry]).or(provenance);
+            }
+        }
+        // The root has the empty path, and "/" ends the list.
+        while let Some(path) = Some(input.string()?).filter(|path| path != "/") {
+            let _value_and_list_id = (input.buffer(&mut value)?, input.i64()?);
+            let (czxid, mzxid) = (Zxid(input.i64()?), Zxid(input.i64()?));
+            let (ctime, mtime) = (WallMs(input.i64()?), WallMs(input.i64()?));
+            let (version, cversion, aversion) = (input.i32()?, input.i32()?, input.i32()?);
+            let (_owner, pzxid) = (input.i64()?, Zxid(input.i64()?));
+            let stamps = Stamps { czxid, mzxid, pzxid, ctime, mtime, version, cversion, aversion };
+            visit(if path.is_empty() { "/" } else { &path }, stamps);
+        }
+        input.seal()?;
+        let (digest, last_zxid) = read_trailers(input)?;
+        Ok((last_zxid.or(digest.map(|(zxid, _)| zxid)).unwrap_or(Zxid::ZERO), provenance.unwrap_or_default()))
+    })
+}
+
+fn read_with<R: Read, T>(
+    source: R,
+    path: &Path,
+    read: impl FnOnce(&mut ChecksumReader<R>) -> Result<T, ReadError>,
+) -> Result<T, ConvertError> {
     let mut input =
         ChecksumReader { source: BufReader::with_capacity(1 << 16, source), adler: Adler32::new(), offset: 0 };
-    read_all(&mut input, rules, progress).map_err(|fault| match fault {
+    read(&mut input).map_err(|fault| match fault {
         ReadError::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
             ConvertError::Bad { path: path.into(), offset: input.offset, what: "the file ends early".into() }
         }
@@ -103,11 +147,7 @@ fn bad<T>(what: impl Into<String>) -> Result<T, ReadError> {
     Err(ReadError::Bad(what.into()))
 }
 
-fn read_all<R: Read>(
-    input: &mut ChecksumReader<R>,
-    rules: Rules,
-    progress: &mut Progress,
-) -> Result<ApacheSnapshot, ReadError> {
+fn read_header<R: Read>(input: &mut ChecksumReader<R>) -> Result<(), ReadError> {
     if input.i32()? != MAGIC {
         return bad("this is not a snapshot of Apache ZooKeeper");
     }
@@ -115,6 +155,15 @@ fn read_all<R: Read>(
     if version != VERSION {
         return bad(format!("unsupported snapshot version {version}"));
     }
+    Ok(())
+}
+
+fn read_all<R: Read>(
+    input: &mut ChecksumReader<R>,
+    rules: Rules,
+    progress: &mut Progress,
+) -> Result<ApacheSnapshot, ReadError> {
+    read_header(input)?;
     let state = read_state(input, rules, progress)?;
     input.seal()?;
     let (digest, last_zxid) = read_trailers(input)?;

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_state::tree::Tree;
-use ringkeeper_wire::base::{SessionId, Zxid};
+use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
 use simd_adler32::Adler32;
 
 use super::apache_snapshot::{FIELD_BYTES_MAX, MAGIC, read_from};
@@ -39,6 +39,37 @@ pub fn load(source: impl Read, name: &Path) -> Result<Backup, ConvertError> {
         digest: digest.map(|(_, digest)| digest),
         provenance: read.provenance,
     })
+}
+
+/// The fields of a znode that show when it was written, as a snapshot stores them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Stamps {
+    pub czxid: Zxid,
+    pub mzxid: Zxid,
+    pub pzxid: Zxid,
+    pub ctime: WallMs,
+    pub mtime: WallMs,
+    pub version: i32,
+    pub cversion: i32,
+    pub aversion: i32,
+}
+
+impl Stamps {
+    /// Whether two znodes with the same path come from the same creation. Different ensembles use the same zxids, but
+    /// not in the same millisecond.
+    pub fn is_same_znode(&self, other: &Stamps) -> bool {
+        (self.czxid, self.ctime) == (other.czxid, other.ctime)
+    }
+}
+
+/// Visits every znode, with little memory, and checks every checksum. Returns the backup's zxid and its ensemble. `name`
+/// is for errors.
+pub fn scan(
+    source: impl Read,
+    name: &Path,
+    visit: &mut dyn FnMut(&str, Stamps),
+) -> Result<(Zxid, Provenance), ConvertError> {
+    super::apache_snapshot::scan(compression::decompressed(source).map_err(io_error(name))?, name, visit)
 }
 
 /// Streams a response of the AdminServer's `snapshot` command and verifies the final checksum, which covers all bytes.

@@ -84,8 +84,9 @@ impl fmt::Display for Start {
         f.write_str(match self {
             Start::Created => "this server's journal begins there",
             Start::Replaced => {
-                "this server's data was replaced then, by a restore or by its leader's snapshot. Older history may \
-                 be on another member, or under replaced.* in the data directory"
+                "this server's data was replaced then, by a restore, a recovery or its leader's snapshot. Older history \
+                 may be on another member, or in the data directory: under before-recovery.* after `ringkeeper \
+                 recover`, and otherwise under replaced.*"
             }
             Start::Purged => "older files were purged. Another member may have older history",
             Start::Age => return write!(f, "ringkeeper.{AGE_LIMIT} limits the history"),

@@ -204,6 +204,21 @@ def test_apache_gives_a_backup_and_takes_no_restore():
         assert tree(ours) == tree(theirs)
 
 
+def test_backups_without_an_identity_are_told_apart_by_their_znodes():
+    with Server(NO_RATE_LIMIT, "apache39") as lost, Server(NO_RATE_LIMIT, "apache39") as emptied, folder() as here:
+        file, rotated = here / "backup", here / "rotated"
+        for value in b"FIRST", b"ONLY-COPY":
+            write(lost, value)
+            for target in [file], [rotated, "--rotate", 1]:
+                assert "RK7031" not in backup("save", *target, via=[lost])
+        for _ in range(5):
+            write(emptied, b"default")
+            backup("save", file, via=[emptied], fails=["another ensemble", "RK7030"])
+            backup("save", rotated, "--rotate", 1, via=[emptied])
+        assert b"ONLY-COPY" in file.read_bytes()
+        assert [b"ONLY-COPY" in it.read_bytes() for it in sorted(rotated.iterdir())] == [True, False]
+
+
 def test_the_right_member_is_found():
     with ensemble(3, config=NO_RATE_LIMIT) as members, folder() as here:
         leader, follower, dead = serving(members)

@@ -44,9 +44,10 @@ pub use guard::{Guard, GuardSettings, GuardedNews};
 use member::{Member, Turn};
 pub use peer_io::{EpochFile, Lists, PeerEffect, PeerNews, PeerPort};
 pub use recovery::{
-    BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, JournalProgress, NewEnsemble, NoMedia,
-    NoRecovery, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews, StretchOrder,
-    Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs, verify_journal,
+    BackupFacts, BootError, BootMedia, CheckedEpochs, EpochError, Epochs, Inventory, JournalProgress, NewEnsemble,
+    NoMedia, NoRecovery, REPAIR, Rebuilt, ReloadOrder, ReloadResult, State, Stretch, StretchEffect, StretchNews,
+    StretchOrder, Survivor, check_epochs, check_old_purge, plan_recovery, rebuild, reload, tree_rules, verify_epochs,
+    verify_journal,
 };
 use ringkeeper_state::journal::DiskNews;
 use ringkeeper_state::mail::metrics::Metrics;

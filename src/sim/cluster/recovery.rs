@@ -1,15 +1,16 @@
 //! Tests `ringkeeper recover`, which rebuilds an ensemble that has permanently lost its quorum.
 //!
 //! At a random time, the test copies the disks of a few survivors, as a power failure would leave them. The recovery
-//! chooses one survivor as the founder. The founder must start and become the leader. Only copies are used, so the
+//! chooses one survivor as the founder. In half of the tests, another member's committed state serves as a
+//! backup. The founder must start and become the leader. Only copies are used, so the
 //! simulation run itself is unaffected.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringkeeper_machines::replica::{
-    self, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor, plan_recovery, rebuild,
-    tree_rules,
+    self, BackupFacts, Inventory, NewEnsemble, NoRecovery, PeerEffect, PeerNews, Replica, State, Survivor,
+    plan_recovery, rebuild, tree_rules,
 };
 use ringkeeper_wire::base::{Now, ServerId, Zxid, path};
 use ringkeeper_wire::codec::txn;
@@ -44,9 +45,12 @@ impl<M: Machine> Cluster<M> {
         let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| rng.index(count)).collect();
         let intact = drawn.into_iter().filter(|member| !self.members[*member].has_lost_data);
         let mut survivor_disks = intact.map(|member| self.copy_survivor(member, rng)).collect::<Result<Vec<_>, _>>()?;
+        let backup = self.draw_backup(rng)?;
+        let backup_facts =
+            backup.as_ref().map(|it| BackupFacts { zxid: it.zxid, digest: it.tree.digest(), view: logged_view(it) });
         // Drop survivors until they have no quorum, because `recover` refuses to run otherwise.
         let plan = loop {
-            match decide(&survivor_disks)? {
+            match decide(&survivor_disks, backup_facts.as_ref())? {
                 Ok(plan) => break plan,
                 Err(NoRecovery::HasQuorum) => drop(survivor_disks.swap_remove(rng.index(survivor_disks.len()))),
                 Err(NoRecovery::NoData) => return Ok(()),
@@ -56,12 +60,30 @@ impl<M: Machine> Cluster<M> {
         let last_zxids: Vec<(ServerId, Zxid)> =
             survivor_disks.iter().map(|it| (it.facts.id, it.facts.last_zxid)).collect();
         self.trace(|| format!("a recovery is rehearsed with {last_zxids:?}: {plan:?}"));
-        let founder =
+        let mut founder =
             survivor_disks.into_iter().find(|it| it.facts.id == plan.founder).ok_or("the founder is not a survivor")?;
+        founder.state = plan.choose_state(founder.state, backup);
         self.check_founder(&plan, &founder.state, &last_zxids)?;
+        if let Some(backup) =
+            backup_facts.filter(|it| !self.ground_truth.lineage_contains(founder.state.zxid.0, it.zxid.0))
+        {
+            return Err(
+                format!("a recovery drops committed transactions that the backup has in {}", backup.zxid).into()
+            );
+        }
         self.start_founder(&plan, founder, rng.next())?;
         self.summary.recoveries += 1;
         Ok(())
+    }
+
+    /// The state on a random member's disk, if all of it is committed, as the state in a backup is.
+    fn draw_backup(&self, rng: &mut Rng) -> Result<Option<State>, Failure> {
+        let member = rng.index(2 * self.members.len());
+        if self.members.get(member).is_none_or(|it| it.has_lost_data) {
+            return Ok(None);
+        }
+        let (state, ledger) = (self.copy_survivor(member, rng)?.state, &self.ground_truth);
+        Ok(ledger.lineage_contains(ledger.committed(), state.zxid.0).then_some(state))
     }
 
     /// Copies a member's files as a power failure would leave them, and reads the facts that `recover` needs.
@@ -83,7 +105,6 @@ impl<M: Machine> Cluster<M> {
             Some(lists) => (lists.views.active, lists.views.next, lists.own),
             None => (ensemble.view.clone(), None, ensemble.own().clone()),
         };
-        let logged = state.tree.get(path::CONFIG).and_then(|node| View::parse(str::from_utf8(node.data()?).ok()?).ok());
         let facts = Survivor {
             id: ensemble.me,
             accepted_epoch: epochs.accepted.unwrap_or(0),
@@ -91,7 +112,7 @@ impl<M: Machine> Cluster<M> {
             last_zxid: state.zxid,
             digests,
             own,
-            proposed: logged.into_iter().chain(offered.map(Arc::unwrap_or_clone)).collect(),
+            proposed: logged_view(&state).into_iter().chain(offered.map(Arc::unwrap_or_clone)).collect(),
             view: Arc::unwrap_or_clone(view),
             is_damaged: false,
         };
@@ -148,17 +169,24 @@ impl<M: Machine> Cluster<M> {
     }
 }
 
+fn logged_view(state: &State) -> Option<View> {
+    state.tree.get(path::CONFIG).and_then(|node| View::parse(str::from_utf8(node.data()?).ok()?).ok())
+}
+
 /// Plans the recovery, with all missing members declared lost. Fails if the plan depends on the order of the survivors.
-fn decide(survivor_disks: &[SurvivorDisk]) -> Result<Result<NewEnsemble, NoRecovery>, Failure> {
+fn decide(
+    survivor_disks: &[SurvivorDisk],
+    backup: Option<&BackupFacts>,
+) -> Result<Result<NewEnsemble, NoRecovery>, Failure> {
     let mut survivors: Vec<Survivor> = survivor_disks.iter().map(|it| it.facts.clone()).collect();
     // The first call only finds the missing members, which an operator would have to declare lost.
-    let lost = match plan_recovery(&survivors, &BTreeSet::new()) {
+    let lost = match plan_recovery(&survivors, &BTreeSet::new(), backup) {
         Err(NoRecovery::Unaccounted(ids)) => ids.into_iter().collect(),
         _ => BTreeSet::new(),
     };
-    let decided = plan_recovery(&survivors, &lost);
+    let decided = plan_recovery(&survivors, &lost, backup);
     survivors.reverse();
-    match plan_recovery(&survivors, &lost) {
+    match plan_recovery(&survivors, &lost, backup) {
         other if other == decided => Ok(decided),
         other => Err(format!("the same survivors give two recovery plans: {decided:?} and {other:?}").into()),
     }

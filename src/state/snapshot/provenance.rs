@@ -45,7 +45,8 @@ impl Provenance {
         w.text(&format!("{} {}", self.identity.as_deref().unwrap_or_default(), self.name));
     }
 
-    pub(super) fn of_list(list: &[Acl]) -> Option<Provenance> {
+    /// Reads the extra ACL list. Returns `None` for any other list.
+    pub fn of_list(list: &[Acl]) -> Option<Provenance> {
         let (identity, name) = list.first().filter(|it| it.id.scheme == SCHEME)?.id.id.split_once(' ')?;
         Some(Provenance { identity: (!identity.is_empty()).then(|| identity.to_owned()), name: name.to_owned() })
     }

@@ -10,6 +10,7 @@ use std::path::Path;
 use ringkeeper_convert::backup::{Backup, load};
 use ringkeeper_history::answers::Znode;
 use ringkeeper_state::mail::Changes;
+use ringkeeper_state::session::HighestIds;
 use ringkeeper_state::snapshot::{Frozen, Provenance};
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
@@ -25,6 +26,8 @@ pub struct Contents {
     pub tree: Tree,
     /// Each session's timeout in milliseconds.
     sessions: BTreeMap<SessionId, i32>,
+    /// Also of the sessions that have ended since the snapshot.
+    pub highest_ids: HighestIds,
     pub zxid: Zxid,
     /// The last time at which the server is known to have had this state. `None` for a single snapshot file.
     pub time: Option<WallMs>,
@@ -56,7 +59,9 @@ impl Contents {
             return Err(format!("{} is empty", name.display()));
         }
         let Backup { tree, sessions, zxid, digest, provenance } = load(source, name).map_err(|why| why.to_string())?;
-        Ok(Contents { tree, sessions, zxid, time: None, recorded_digest: digest, ensemble: provenance })
+        let mut highest_ids = HighestIds::default();
+        sessions.keys().for_each(|session| highest_ids.note(*session));
+        Ok(Contents { tree, sessions, highest_ids, zxid, time: None, recorded_digest: digest, ensemble: provenance })
     }
 
     /// Fails if the digest of the loaded tree differs from the digest that the server recorded.
@@ -85,6 +90,9 @@ impl Contents {
         applied.map_err(|code| format!("transaction {zxid} cannot be applied to the tree ({code:?})"))?;
         if entry.digest.is_some_and(|it| it.version == DIGEST_VERSION && it.tree != self.tree.digest()) {
             return Err(format!("after transaction {zxid}, the tree's digest differs from the server's"));
+        }
+        if matches!(entry.txn, Txn::CreateSession { .. }) {
+            self.highest_ids.note(session);
         }
         match entry.txn {
             Txn::CreateSession { timeout_ms } => self.sessions.insert(session, timeout_ms),

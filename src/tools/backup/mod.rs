@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `save`, `rotation` | save one snapshot to a file or a pipe, and keep the newest few |
+//! | `succession` | decide whether a new backup may replace an earlier one |
 //! | `follow` | the continuous backup, `save --follow` |
 //! | `directory`, `log`, `followed` | read the files of a continuous backup |
 //! | `verify` | load a whole backup, and check it |
@@ -20,10 +21,13 @@ mod progress;
 mod restore;
 mod rotation;
 mod save;
+mod succession;
 mod verify;
 
 use std::path::{Path, PathBuf};
 
+pub(crate) use contents::Contents;
+pub(crate) use restore::load_state;
 use ringkeeper_sys::{errln, outln};
 
 use crate::error::{Explain, Outcome};

@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ringkeeper_client::Options;
 use ringkeeper_client::codes::Code;
@@ -195,17 +195,21 @@ fn unchanged(why: impl Into<CommandError>) -> CommandError {
 }
 
 fn load(args: &RestoreArgs) -> Outcome<Contents> {
-    let path = &args.backup;
+    load_state(&args.backup, args.at, args.ignore_digest)
+}
+
+/// Loads and checks a backup file, or the state of a continuous backup at `at`.
+pub(crate) fn load_state(path: &Path, at: Option<Moment>, ignore_digest: bool) -> Outcome<Contents> {
     if !is_stdio(path) && path.is_dir() {
-        return directory::state_at(path, args.at);
+        return directory::state_at(path, at);
     }
-    if args.at.is_some() {
+    if at.is_some() {
         return Err(CommandError::new(directory::NOT_COVERED, "a backup file holds only one state")
             .hint("--at needs a directory from `backup save --follow`"));
     }
     let contents = Contents::load(path)?;
     match contents.compare_digests().about(path.display()) {
-        Err(why) if args.ignore_digest => print_stderr(&format!("warning: {}", why.line())),
+        Err(why) if ignore_digest => print_stderr(&format!("warning: {}", why.line())),
         compared => compared?,
     }
     Ok(contents)

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use ringkeeper_sys::{durable, output};
 
 use super::contents::Contents;
-use super::save::{Output, Saved};
+use super::save::{Output, Saved, warn_of_kept};
+use super::succession::Succession;
 use super::{print_stdout, with_path};
 use crate::error::{Explain, Outcome};
 use crate::operate::records::utc;
@@ -21,7 +22,8 @@ const EXTENSION: &str = ".snapshot";
 /// Verifies the new backup in `dir`, and renames it to `TIME-IDENTITY.snapshot`. IDENTITY is the ensemble's unique id.
 ///
 /// Then deletes all but the newest `count` backups with that id. Backups of other ensembles are never deleted. After a
-/// disaster, the backups of a new, empty ensemble must not displace the good ones.
+/// disaster, the backups of a new, empty ensemble must not displace the good ones. For the same reason, a
+/// backup that the new one does not continue leaves the rotation, as `TIME-IDENTITY.kept.snapshot`.
 pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
     let new = dir.join(UNVERIFIED);
     let contents = Contents::load(&new)?;
@@ -29,9 +31,27 @@ pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
     let identity = contents.ensemble.identity.as_deref().filter(|it| it.bytes().all(|byte| byte.is_ascii_hexdigit()));
     let ending = format!("Z-{}{EXTENSION}", identity.unwrap_or("unknown"));
     let name = utc(saved.time).replace([':', 'Z'], "") + &ending;
+    drop(contents);
+    let is_earlier = |it: &String| it.len() == name.len() && it.ends_with(&ending) && *it != name;
+    let mut earlier = Vec::from_iter(names(dir)?.into_iter().filter(is_earlier).map(|name| dir.join(name)));
+    // After a restore or a recovery, only the newest earlier backup is kept, because it continues the others. This step comes before the new backup
+    // gets its name, so that a run that is killed here is repeated by the next one.
+    while let Some(previous) = earlier.last() {
+        let file = File::open(&new).map_err(with_path(&new))?;
+        let succession = Succession::of(previous, file).map_err(|why| why.to_string())?;
+        if succession == Succession::Continues {
+            break;
+        }
+        let kept = previous.with_extension(format!("kept{EXTENSION}"));
+        durable::rename(previous, &kept).map_err(with_path(previous))?;
+        warn_of_kept(&succession, &kept);
+        earlier.pop();
+        if succession == Succession::Branches {
+            break;
+        }
+    }
     durable::rename(&new, &dir.join(&name)).map_err(with_path(&new))?;
-    let earlier = names(dir)?.into_iter().filter(|it| it.len() == name.len() && it.ends_with(&ending) && *it != name);
-    for old in earlier.rev().skip(count - 1).map(|name| dir.join(name)) {
+    for old in earlier.into_iter().rev().skip(count - 1) {
         fs::remove_file(&old).map_err(with_path(&old))?;
     }
     Ok(dir.join(name))

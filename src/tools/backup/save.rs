@@ -1,10 +1,11 @@
 //! `ringkeeper backup save`: downloads a snapshot from a member, checks it on the way, and writes it to a file or a
 //! pipe.
 //!
-//! A file is first written under a temporary name, as a *draft*, and renamed once it is complete.
+//! A file is first written under a temporary name, as a *draft*, and renamed once it is complete. It never destroys
+//! an earlier file that may have the only copy of some data.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use ringkeeper_wire::base::{WallMs, Zxid};
 use super::follow::{self, FollowArgs};
 use super::members::{Member, MemberArgs, Members};
 use super::progress::Meter;
+use super::succession::Succession;
 use super::{is_stdio, print_stderr, print_stdout, rotation, with_path};
 use crate::error::{CommandError, Outcome};
 use crate::operate::with_progress;
@@ -25,7 +27,7 @@ use crate::shell::text::size;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct SaveArgs {
-    /// The file to write; - is standard output
+    /// The file to write; - is standard output. An earlier backup is replaced only by a later state of the same data
     #[arg(required_unless_present = "follow", conflicts_with_all = ["follow", "keep", "keep_size", "give_up"])]
     file: Option<PathBuf>,
 
@@ -60,6 +62,9 @@ pub fn run(args: &SaveArgs) -> Outcome {
     let kept_notice = if is_file && path.exists() { "; the earlier backup is unchanged" } else { "" };
     let saved =
         download_from_any(&mut members, &mut output, |_| true).map_err(|fault| fault.explain(path, kept_notice))?;
+    if let (Output::Draft(draft), None) = (&output, rotation) {
+        protect_earlier(draft, &saved).map_err(|why| why.about(format!("no backup was saved{kept_notice}")))?;
+    }
     output.finish().map_err(with_path(path))?;
     let path = &rotation.map_or(Ok(path.clone()), |(dir, count)| rotation::rotate(dir, &saved, count))?;
     let Saved { bytes, zxid, member, .. } = saved;
@@ -76,6 +81,49 @@ pub fn run(args: &SaveArgs) -> Outcome {
         print_stderr(&line)
     }
     Ok(())
+}
+
+/// Fails if the draft must not take the name of the earlier file. Gives that file a second name if it must stay.
+fn protect_earlier(draft: &Draft, saved: &Saved) -> Outcome {
+    let (path, mut new) = (draft.path(), draft.file());
+    new.rewind().map_err(with_path(path))?;
+    let refusal = |why: String| {
+        Err(CommandError::new("RK7030", why).hint(
+            "if the servers have lost their data, restore that backup; otherwise move it away, or name another file",
+        ))
+    };
+    let (name, member) = (path.display(), &saved.member);
+    let succession = Succession::of(path, new).map_err(|why| why.to_string())?;
+    match &succession {
+        Succession::Continues => return Ok(()),
+        Succession::Foreign(ensemble) => {
+            let own = member.ensemble();
+            return refusal(format!(
+                "{name} has the data of another ensemble: it is from {ensemble}, and {member} is in {own}"
+            ));
+        }
+        Succession::Precedes(zxid) => {
+            return refusal(format!(
+                "{name} is newer than the servers' data: it has zxid {zxid}, and {member} has {}",
+                saved.zxid
+            ));
+        }
+        Succession::Branches | Succession::Unreadable(_) => {}
+    }
+    let mut names = (1..).map(|number| path.with_added_extension(format!("kept-{number}")));
+    let kept = names.find(|it| it.symlink_metadata().is_err()).expect("the numbers do not end");
+    // With a link, the path names a backup at every moment. Some file systems have no links.
+    fs::hard_link(path, &kept).or_else(|_| durable::rename(path, &kept)).map_err(with_path(&kept))?;
+    warn_of_kept(&succession, &kept);
+    Ok(())
+}
+
+pub fn warn_of_kept(succession: &Succession, kept: &Path) {
+    let why = match succession {
+        Succession::Unreadable(why) => format!("the earlier file is not a readable backup ({why})"),
+        _ => "the earlier backup may have writes that the servers do not have".to_owned(),
+    };
+    print_stderr(&format!("warning: {why}, so it is kept as {} [RK7031]", kept.display()));
 }
 
 pub struct Saved {
@@ -177,7 +225,8 @@ fn draft(path: &Path) -> io::Result<Draft> {
         }
     }
     let temporary = stem.with_file_name(format!("{name}{:016x}", ringkeeper_sys::random::seed()));
-    let draft = Draft::open(path, temporary, durable::private().truncate(false).append(true).create_new(true))?;
+    let draft =
+        Draft::open(path, temporary, durable::private().truncate(false).read(true).append(true).create_new(true))?;
     // The lock keeps other commands from removing this draft. If the file system has no locks, their attempt to lock it
     // fails too, so they leave it alone.
     let _ = draft.file().try_lock();

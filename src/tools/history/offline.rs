@@ -98,9 +98,10 @@ fn why_no_history(data_dir: &Path) -> &'static str {
 /// committed. So a member records its last committed zxid in a file, which `committed::part_of` reads. A warning is
 /// returned if that file is missing, or is behind the journal.
 fn committed_part(dirs: &DataDirs, files: &HistoryFiles, durable: Reach) -> (Reach, Option<String>) {
-    // A directory without epoch files belongs to a standalone server. The exception is a `replaced.*` directory, where
-    // a server has set old data aside. It has no epoch files even if a member wrote it.
-    let is_replaced = dirs.snapshot_folder().iter().any(|name| name.to_string_lossy().starts_with("replaced."));
+    // A directory without epoch files belongs to a standalone server. The exceptions are the directories in which
+    // a server or `recover` has set old data aside. They have no epoch files even if a member wrote them.
+    let is_aside = |name: &str| name.starts_with("replaced.") || name.starts_with("before-recovery.");
+    let is_replaced = dirs.snapshot_folder().iter().any(|name| is_aside(&name.to_string_lossy()));
     if !is_replaced && !layout::Contents::of(dirs.snapshot_folder()).epochs {
         return (durable, None);
     }

@@ -30,6 +30,7 @@ mod member;
 mod purge;
 pub(crate) mod records;
 mod recover;
+mod recover_backup;
 pub(crate) mod refound;
 mod rejoin;
 pub(crate) mod roll;

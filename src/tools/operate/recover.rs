@@ -1,6 +1,7 @@
 //! `ringkeeper recover`: rebuilds an ensemble that has permanently lost its quorum.
 //!
 //! The operator runs it on each survivor, which must be stopped. The survivor with the newest data becomes the founder.
+//! It starts with the data of `--backup` instead, if that is newer still.
 //! The other survivors set their data aside. The command first only shows this plan. With `--confirm`, it carries out
 //! this member's part.
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 
 use clap::Args;
 use ringkeeper_config::{Config, Request};
+use ringkeeper_history::moment::Moment;
 use ringkeeper_machines::replica::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
 use ringkeeper_server::{check_directories, ensemble_settings};
 use ringkeeper_sys::outln;
@@ -20,6 +22,7 @@ use sha2::{Digest, Sha256};
 
 use super::disk::Disk;
 use super::inspect::COMPARED_TRANSACTIONS;
+use super::recover_backup::Backup;
 use super::summary::{Summary, TransactionLimit};
 use super::{comma_separated, refound, server_list, with_path, with_progress};
 use crate::error::{CommandError, Explain, Outcome};
@@ -36,6 +39,15 @@ pub struct RecoverArgs {
     /// The voters that are permanently lost and will never start with their old data again.
     #[arg(long, value_name = "ID,ID", value_delimiter = ',')]
     pub lost: Vec<i64>,
+
+    /// A file from `backup save`, or a directory from `backup save --follow`. Its data is used if it is newer than the
+    /// survivors' data.
+    #[arg(long, value_name = "BACKUP")]
+    pub backup: Option<PathBuf>,
+
+    /// With a directory in --backup: its state at this time or zxid [default: the newest].
+    #[arg(long, value_name = "TIME", requires = "backup", value_parser = |text: &str| Moment::parse(text, ringkeeper_sys::clock::now().wall))]
+    pub at: Option<Moment>,
 
     /// Execute the plan with this name [default: show the plan and change nothing].
     #[arg(long, value_name = "PLAN")]
@@ -73,28 +85,37 @@ fn run(args: &RecoverArgs) -> Outcome {
         return Err(CommandError::new("RK6004", why).hint("put the servers with the wrong data in --lost"));
     }
     let lost: BTreeSet<ServerId> = args.lost.iter().copied().map(ServerId).collect();
-    let plan = plan_recovery(&survivors, &lost).map_err(|why| refusal(&why))?;
+    let load = |place: &PathBuf| Backup::load(place, args.at, identities.first().copied(), &contents.state.tree);
+    let backup = args.backup.as_ref().map(load).transpose()?;
+    let plan = plan_recovery(&survivors, &lost, backup.as_ref().map(|it| &it.facts)).map_err(|why| refusal(&why))?;
     // All old voters must be stopped, except the founder. The operator may have recovered and started the founder
     // before running this command on the other survivors.
     check_stopped(plan.old_voters.values().filter(|voter| voter.id != plan.founder))?;
-    let name = plan_name(&survivors, &lost);
-    print_plan(&plan, &name, &survivors, &summaries, &lost);
+    let name = plan_name(&survivors, &lost, backup.as_ref().filter(|_| plan.uses_backup));
+    print_plan(&plan, &name, &survivors, &summaries, &lost, backup.as_ref());
     for id in settings.view.observers().filter(|id| !lost.contains(id) && survivors.iter().all(|it| it.id != *id)) {
         outln!(
             "Observer {id} is not among the survivors. If its disk still exists, add its `ringkeeper inspect \
              ZOO_CFG --json` file: it may have writes that no survivor has."
         );
     }
+    if backup.is_none() && plan.may_lose_writes {
+        outln!(
+            "A backup may have newer writes than the survivors. If you have one, compare it first: run this command \
+             again with --backup FILE_OR_DIRECTORY."
+        );
+    }
     let done = match &args.confirm {
         None => Ok(format!("Nothing was changed. To go on, run this on every survivor with: --confirm {name}")),
         Some(given) if *given != name => {
             let why = format!(
-                "this is plan {name}, not {given}: a disk has changed, or other survivors were named. Nothing was changed"
+                "this is plan {name}, not {given}: a disk has changed, or other survivors or another backup were named. Nothing was changed"
             );
             return Err(CommandError::new("RK6005", why).hint("read the plan again"));
         }
         Some(_) if plan.founder == settings.me => {
-            with_progress("writing", || refound::become_founder(&plan, contents.state, &disk, &config, &args.zoo_cfg))
+            let state = plan.choose_state(contents.state, backup.map(|it| it.state));
+            with_progress("writing", || refound::become_founder(&plan, state, &disk, &config, &args.zoo_cfg))
         }
         Some(_) => refound::retire(&plan, &disk),
     };
@@ -131,8 +152,10 @@ fn facts(survivor: &Survivor) -> String {
 }
 
 /// The plan's name for `--confirm`. It is a hash of the inputs, so it is the same on every machine.
-fn plan_name(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> String {
-    let hash = Sha256::digest(format!("{} {}", comma_separated(survivors.iter().map(facts)), comma_separated(lost)));
+fn plan_name(survivors: &[Survivor], lost: &BTreeSet<ServerId>, used: Option<&Backup>) -> String {
+    let backup = used.map(|it| format!(" {} {}", it.facts.zxid, it.facts.digest)).unwrap_or_default();
+    let hash =
+        Sha256::digest(format!("{} {}{backup}", comma_separated(survivors.iter().map(facts)), comma_separated(lost)));
     hash[..5].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
@@ -174,6 +197,12 @@ fn refusal(why: &NoRecovery) -> CommandError {
         NoRecovery::OtherHistory(one, other, zxid) => {
             conflict(format!("servers {one} and {other} disagree: their trees differ at zxid {zxid}")).hint(CHOOSE)
         }
+        NoRecovery::OtherBackup(id) => CommandError::new(
+            "RK6070",
+            format!(
+                "server {id} and the backup have different trees at the same zxid, so they are not from one ensemble"
+            ),
+        ),
         NoRecovery::OtherMembers(one, other) => {
             conflict(format!("servers {one} and {other} disagree on who votes")).hint(CHOOSE)
         }
@@ -186,22 +215,34 @@ fn print_plan(
     survivors: &[Survivor],
     summaries: &[Summary],
     lost: &BTreeSet<ServerId>,
+    backup: Option<&Backup>,
 ) {
     let all = || survivors.iter().zip(summaries);
     let (founder, summary) = all().find(|(it, _)| it.id == plan.founder).expect("the founder is a survivor");
     let others = || all().filter(|(it, _)| it.id != plan.founder);
     outln!("Plan {name}");
     outln!("  Server {} has the newest history. It becomes an ensemble of one, in epoch {}.", founder.id, plan.epoch);
+    match backup {
+        Some(Backup { end, .. }) if plan.uses_backup => outln!(
+            "  The backup is newer: it ends at {end}, and server {0} at zxid {1}. Server {0} starts with the backup's data.",
+            founder.id,
+            founder.last_zxid
+        ),
+        Some(Backup { end, .. }) => outln!("  The backup is not newer, and is not used: it ends at {end}."),
+        None => {}
+    }
     others().for_each(|(other, _)| outln!("  Server {} sets its data aside, and can then be added again.", other.id));
     lost.iter().for_each(|id| outln!("  Server {id} must never start on its old data again."));
     outln!("What is lost");
     let time = summary.last_transactions.last().map_or(String::new(), |last| format!(" ({})", last.time));
+    let used = backup.filter(|_| plan.uses_backup);
+    let end = used.map_or_else(|| format!("zxid {}{time}", founder.last_zxid), |it| it.end.clone());
     match plan.may_lose_writes {
-        true => outln!(
-            "  Every write after zxid {}{time}. Some of them may have been acknowledged to clients.",
-            founder.last_zxid
-        ),
+        true => outln!("  Every write after {end}. Some of them may have been acknowledged to clients."),
         false => outln!("  No acknowledged write is lost, because every quorum included a survivor."),
+    }
+    if used.is_some() {
+        return outln!("  All sessions, with their ephemeral znodes.");
     }
     outln!("  All {} sessions, with their {} ephemeral znodes.", summary.sessions, summary.ephemerals);
     // List the transactions that another survivor has and the founder lacks. A summary holds only a server's last

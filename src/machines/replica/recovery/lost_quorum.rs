@@ -1,7 +1,9 @@
 //! Plans `ringkeeper recover`, which builds a new ensemble after the quorum is permanently lost. The surviving member
 //! with the newest data becomes the founder.
 //!
-//! The plan depends only on the survivors' disks, not on their order or on who asks, so every survivor picks the same
+//! If the operator gives a backup that is newer than every survivor, the founder starts with the backup's data instead.
+//!
+//! The plan depends only on those disks and that backup, not on their order or on who asks, so every survivor picks the same
 //! founder. The founder is the new ensemble's only member and needs no votes. All others join by snapshot.
 //!
 //! The new ensemble starts in an epoch far above every old epoch. That keeps the two ensembles apart:
@@ -69,11 +71,22 @@ impl Survivor {
     }
 }
 
+/// The facts of a backup of the same ensemble. A backup has only committed transactions.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct BackupFacts {
+    pub zxid: Zxid,
+    pub digest: i64,
+    /// The members in its `/zookeeper/config`.
+    pub view: Option<View>,
+}
+
 /// The ensemble that takes the place of the lost one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewEnsemble {
     /// The survivor whose data is kept. All others discard theirs.
     pub founder: ServerId,
+    /// The founder starts with the backup's data, and discards its own too.
+    pub uses_backup: bool,
     /// Its acceptedEpoch and currentEpoch.
     pub epoch: i64,
     /// The founder alone, as a voter. The version is the first zxid of the epoch.
@@ -101,6 +114,8 @@ pub enum NoRecovery {
     HasQuorum,
     /// Two survivors have different trees at the same zxid.
     OtherHistory(ServerId, ServerId, Zxid),
+    /// This survivor and the backup have different trees at the backup's zxid.
+    OtherBackup(ServerId),
     /// Two survivors have different voters under the same version.
     OtherMembers(ServerId, ServerId),
     /// The new epoch would be too close to the highest possible epoch.
@@ -108,20 +123,36 @@ pub enum NoRecovery {
 }
 
 /// Plans the new ensemble. `lost`: the voters that the operator has declared to be gone for good.
-pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Result<NewEnsemble, NoRecovery> {
+pub fn plan_recovery(
+    survivors: &[Survivor],
+    lost: &BTreeSet<ServerId>,
+    backup: Option<&BackupFacts>,
+) -> Result<NewEnsemble, NoRecovery> {
     for (at, one) in survivors.iter().enumerate() {
         survivors[at + 1..].iter().try_for_each(|other| check_same_ensemble(one, other))?;
     }
     let with_data = || survivors.iter().filter(|it| it.has_data());
     let newest_survivor = with_data().max_by_key(|it| it.rank()).ok_or(NoRecovery::NoData)?;
+    let contradicts = |it: &&Survivor| {
+        backup.is_some_and(|backup| it.digests.get(&backup.zxid).is_some_and(|own| *own != backup.digest))
+    };
+    if let Some(id) = with_data().filter(contradicts).map(|it| it.id).min() {
+        return Err(NoRecovery::OtherBackup(id));
+    }
+    // A survivor has every committed transaction up to its last one, and all those of the epochs before its own. If it
+    // ends before the backup, all that it has beyond the backup's data was never committed.
+    let (epoch, last_zxid, _) = newest_survivor.rank();
+    let backup = backup.filter(|it| it.zxid > last_zxid.max(epoch.begin()));
     // Consider the newest committed list of servers, and all lists proposed after it.
     let committed_version = with_data().map(|it| it.view.version).max().unwrap_or(0);
-    let all_views = || with_data().flat_map(Survivor::views);
+    let backup_view = backup.and_then(|it| it.view.as_ref()).filter(|view| view.version > committed_version);
+    let all_views = || with_data().flat_map(Survivor::views).chain(backup_view);
     let mut views: Vec<&View> = all_views().filter(|view| view.version >= committed_version).collect();
     views.sort_by_key(|view| view.version);
     let is_survivor = |id: ServerId| survivors.iter().any(|it| it.id == id);
     let has_intact_data = |id: ServerId| with_data().any(|it| it.id == id && !it.is_damaged);
-    if views.iter().all(|view| view.has_quorum_of(has_intact_data)) {
+    // A quorum that lacks the backup's writes has lost data, and must not simply be started.
+    if backup.is_none() && views.iter().all(|view| view.has_quorum_of(has_intact_data)) {
         return Err(NoRecovery::HasQuorum);
     }
     if let Some(id) = lost.iter().find(|id| is_survivor(**id)) {
@@ -138,6 +169,7 @@ pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Resul
     }
     let highest_epoch =
         survivors.iter().map(|it| Epoch(it.accepted_epoch).max(it.rank().0)).max().unwrap_or(Epoch::ZERO);
+    let highest_epoch = backup.map_or(highest_epoch, |it| highest_epoch.max(Epoch::of(it.zxid)));
     // A leader normally picks an epoch above those of its voters, but refuses a jump of more than `EPOCH_JUMP_MAX`.
     // Going further than that ensures that an old leader cannot adopt a new member.
     let epoch =
@@ -148,10 +180,11 @@ pub fn plan_recovery(survivors: &[Survivor], lost: &BTreeSet<ServerId>) -> Resul
     let members = [(newest_survivor.id, Member { observer: false, ..newest_survivor.own.clone() })].into();
     Ok(NewEnsemble {
         founder: newest_survivor.id,
+        uses_backup: backup.is_some(),
         epoch,
         view: View { members, version: Zxid::begin_of(epoch).0, ..View::default() },
         old_voters,
-        may_lose_writes: views.iter().any(|view| view.has_quorum_of(|id| !has_intact_data(id))),
+        may_lose_writes: backup.is_some() || views.iter().any(|view| view.has_quorum_of(|id| !has_intact_data(id))),
     })
 }
 
@@ -174,6 +207,15 @@ fn check_same_ensemble(one: &Survivor, other: &Survivor) -> Result<(), NoRecover
 }
 
 impl NewEnsemble {
+    /// The data that the new ensemble starts with. No session id of the founder's `own` state or of the `backup` is
+    /// issued again.
+    pub fn choose_state(&self, own: State, backup: Option<State>) -> State {
+        let Some(backup) = backup else { return own };
+        let (mut chosen, other) = if self.uses_backup { (backup, own) } else { (own, backup) };
+        chosen.highest_ids.note(other.highest_ids.of(self.founder.0 as u8));
+        chosen
+    }
+
     /// Turns the founder's last state into the new ensemble's first state. Returns the header for its snapshot, which
     /// supersedes all files in `old`.
     ///
@@ -233,10 +275,27 @@ mod tests {
     fn plan(survivors: &[&Survivor], lost: &[i64]) -> Result<NewEnsemble, NoRecovery> {
         let lost = lost.iter().copied().map(ServerId).collect();
         let mut survivors: Vec<Survivor> = survivors.iter().copied().cloned().collect();
-        let decided = plan_recovery(&survivors, &lost);
+        let decided = plan_recovery(&survivors, &lost, None);
         survivors.reverse();
-        assert_eq!(decided, plan_recovery(&survivors, &lost));
+        assert_eq!(decided, plan_recovery(&survivors, &lost, None));
         decided
+    }
+
+    #[test]
+    fn a_backup_is_used_only_if_it_is_newer_and_then_sets_the_epoch_and_the_voters() {
+        let with = |survivor: Survivor, zxid: i64, view: Option<View>| {
+            let backup = BackupFacts { zxid: Zxid(zxid), digest: zxid, view };
+            plan_recovery(&[survivor], &[2, 3, 4, 5].map(ServerId).into(), Some(&backup))
+        };
+        let one = || survivor(1, 4, 0x4_0000_0009);
+        let used = [0x3_0000_00ff, 0x4_0000_0009, 0x4_0000_000a, 0x5_0000_0000].map(|zxid| with(one(), zxid, None));
+        assert_eq!(used.map(|it| it.unwrap().uses_backup), [false, false, true, true]);
+        assert!(!with(survivor(1, 5, 0x4_0000_0009), 0x5_0000_0000, None).unwrap().uses_backup);
+        assert!(with(one(), 0x0400_0000_0000_0001, None).unwrap().epoch > 0x0400_0000 + EPOCH_JUMP_MAX);
+        let grown = Some(view(&[1, 2, 3, 4, 5, 6], 0x4_0000_000a));
+        assert_eq!(with(one(), 0x4_0000_000a, grown), Err(NoRecovery::Unaccounted(vec![ServerId(6)])));
+        let other = Survivor { digests: [(Zxid(0x4_0000_0009), 1)].into(), ..one() };
+        assert_eq!(with(other, 0x4_0000_0009, None), Err(NoRecovery::OtherBackup(ServerId(1))));
     }
 
     #[test]

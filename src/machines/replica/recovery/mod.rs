@@ -15,7 +15,7 @@ mod stretch;
 
 pub use commits::CommitsOnDisk;
 pub use epochs::{CheckedEpochs, EpochError, Epochs, REPAIR, check_epochs};
-pub use lost_quorum::{NewEnsemble, NoRecovery, Survivor, plan_recovery};
+pub use lost_quorum::{BackupFacts, NewEnsemble, NoRecovery, Survivor, plan_recovery};
 pub use media::{BootError, BootMedia, NoMedia};
 pub use old_purges::{check_old_purge, may_lack_overlap_segment};
 pub use proof::{EpochDamage, JournalProgress, highest_known_epochs, verify_epochs, verify_journal};

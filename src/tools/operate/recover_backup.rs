@@ -1,0 +1,65 @@
+//! The backup that `ringkeeper recover --backup` compares with the survivors.
+
+use std::path::Path;
+
+use ringkeeper_history::moment::Moment;
+use ringkeeper_history::undo::is_system;
+use ringkeeper_machines::replica::{BackupFacts, State};
+use ringkeeper_state::tree::Tree;
+use ringkeeper_wire::base::path;
+use ringkeeper_zab::View;
+
+use crate::backup::{Contents, load_state};
+use crate::error::{CommandError, Explain, Outcome};
+
+pub struct Backup {
+    pub facts: BackupFacts,
+    /// The zxid, with its time if the backup has one.
+    pub end: String,
+    /// The backup's data, without sessions and ephemeral znodes.
+    pub state: State,
+}
+
+impl Backup {
+    /// Loads the backup, and fails unless it is from the survivors' ensemble. `identity` is that ensemble's identity, and
+    /// `own` is this survivor's tree.
+    pub fn load(place: &Path, at: Option<Moment>, identity: Option<&String>, own: &Tree) -> Outcome<Backup> {
+        let contents = load_state(place, at, false).or_code("RK7011")?;
+        let is_foreign = match identity.zip(contents.ensemble.identity.as_ref()) {
+            Some((own, other)) => own != other,
+            None => !may_be_related(own, &contents.tree),
+        };
+        if is_foreign {
+            let why = match identity.filter(|_| contents.ensemble.identity.is_some()) {
+                Some(own) => {
+                    format!("the backup is from {}, but the survivors are from ensemble {own}", contents.ensemble)
+                }
+                None => {
+                    "the backup has no znode in common with this survivor, so it is from another ensemble".to_owned()
+                }
+            };
+            return Err(CommandError::new("RK6070", why).about(place.display()).hint("nothing was changed"));
+        }
+        let end = contents.zxid_and_time();
+        let Contents { tree, zxid, highest_ids, .. } = contents;
+        let view = tree.get(path::CONFIG).and_then(|node| View::parse(str::from_utf8(node.data()?).ok()?).ok());
+        let facts = BackupFacts { zxid, digest: tree.digest(), view };
+        Ok(Backup { facts, end, state: State { highest_ids, ..State::of_backup(tree, zxid)? } })
+    }
+}
+
+/// Apache's data has no ensemble identity. Two trees are then from one ensemble if one creation has put a znode into both.
+/// A survivor without znodes of clients contradicts no backup.
+fn may_be_related(survivor: &Tree, backup: &Tree) -> bool {
+    let (mut znodes, mut is_empty) = (survivor.image(), true);
+    while let Some(node) = znodes.next_znode() {
+        let (path, meta) = (node.znode.path(), node.znode.meta());
+        if path != "/" && !is_system(path) {
+            if backup.get(path).map(|it| it.stat()).is_some_and(|it| (it.czxid, it.ctime) == (meta.czxid, meta.ctime)) {
+                return true;
+            }
+            is_empty = false;
+        }
+    }
+    is_empty
+}
