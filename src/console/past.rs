@@ -2,7 +2,7 @@
 //!
 //! - `/api/history` lists changes.
 //! - `/api/past` returns a subtree as it was at an earlier time.
-//! - `/api/accident` finds the set of changes that an undo is most likely meant for.
+//! - `/api/accident` describes a selected set of changes, or lists the candidates for an undo.
 //! - `/api/reversals` returns the states needed to undo such a set.
 
 use std::sync::Arc;
@@ -67,9 +67,6 @@ pub(super) struct HistoryParams {
     depth: Option<String>,
     /// `/api/past`: `records` streams binary records instead of JSON, whose size is limited.
     format: Option<String>,
-    /// For an undo: `true` means `op=delete`, unless `op` is given.
-    deletions: Option<String>,
-    recent: Option<String>,
     /// For an undo: only this kind of change, which is `delete`, `setData`, `setACL` or `create`.
     op: Option<String>,
     /// For an undo, with `session`: selects that session's run of changes that contains this zxid.
@@ -156,18 +153,15 @@ async fn show_past(user: User, Query(params): Query<HistoryParams>) -> Result<Re
 impl HistoryParams {
     /// The parameters that select an accident.
     pub fn accident(&self) -> Result<AccidentQuery, Failure> {
-        let only_deletions =
-            parsed("deletions", &self.deletions, "true or false", |text| text.parse().ok())? == Some(true);
         let path = self.path.clone().ok_or_else(|| bad_request("name a path"))?;
         check_path(&path)?;
         Ok(AccidentQuery {
             path,
             session: parsed("session", &self.session, "an id like 0x1f", parse_hex)?.map(SessionId),
-            op: parsed("op", &self.op, Op::NAMES, Op::parse)?.or(only_deletions.then_some(Op::Delete)),
+            op: parsed("op", &self.op, Op::NAMES, Op::parse)?,
             since: moment("since", &self.since)?,
             until: moment("until", &self.until)?,
             around: parsed("around", &self.around, "a zxid like 0x1f", parse_hex)?.map(Zxid),
-            lists_recent: parsed("recent", &self.recent, "true or false", |text| text.parse().ok())? == Some(true),
         })
     }
 }

@@ -23,13 +23,11 @@
 //! **With neither**, it lists what the user could undo:
 //!
 //! ```text
-//! { "choices": [{ "last", "path", "deed", "command", "selection", "is_undone", "is_routine" }],    recent runs
-//!   "unlisted": N,                                       the number of further runs
-//!   "has_proposal": BOOL,                                the only choice is what `ringkeeper undo` would propose
-//!   "recent": [CHOICE], "is_recent_partial": BOOL,       all other recent changes; ephemeral ones have no command
+//! { "choices": [{ "last", "path", "deed", "command", "selection", "is_undone" }],    the candidates, newest first
+//!   "is_partial": BOOL,                                  there may be further candidates
+//!   "creations": [CHOICE],                               the creations before the oldest candidate
 //!   "sessions": [{ "session", "deed", "command" }],      undo all that a session did
-//!   "subtree": { "time", "command" } | null,             revert the whole subtree
-//!   "leftovers": [SENTENCE] }                            changes that the proposed undo would leave in place
+//!   "subtree": { "time", "command" } | null }            revert the whole subtree
 //! ```
 //!
 //! `POST /api/undo` performs the undo, and needs write mode. Its JSON body has the same parameters, and the preview's
@@ -104,18 +102,16 @@ async fn show(user: User, Query(target): Query<UndoTarget>) -> Result<Response, 
     let slot = QuerySlot::take(&user, Action::Read, &query.path).await?;
     // The user has not chosen what to undo yet, so list the candidates.
     if target.to.is_none() && query.session.is_none() {
-        let (path, query) = (query.path.clone(), AccidentQuery { lists_recent: true, ..query });
-        let mut found = slot.ask(move |source, permissions| source.last_accident(&query, permissions)).await?;
-        let (recent, has_proposal) = (found.recent.take().unwrap_or_default(), found.accident.is_some());
-        found.choices.extend(found.accident.take());
+        let path = query.path.clone();
+        let found = slot.ask(move |source, permissions| source.last_accident(&query, permissions)).await?;
         let subtree =
             |(zxid, time): (_, WallMs)| json!({ "time": time.0, "command": undo::reset_command(&path, zxid) });
         return slot.json(json!({
-            "choices": found.choices.iter().map(choice).collect::<Value>(), "unlisted": found.unlisted, "has_proposal": has_proposal,
-            "recent": recent.entries.iter().map(choice).collect::<Value>(), "is_recent_partial": recent.is_partial,
+            "choices": found.accident.iter().chain(&found.choices).map(choice).collect::<Value>(),
+            "is_partial": found.is_partial == Some(true) || !found.known.gaps.is_empty(),
+            "creations": found.creations.iter().map(choice).collect::<Value>(),
             "sessions": found.session_choices().into_iter().map(|it| group(it, &path)).collect::<Value>(),
-            "subtree": found.subtree_choice().map(subtree),
-            "leftovers": found.leftovers.map_or_else(Vec::new, |it| it.remarks(&path, &str::to_owned)),
+            "subtree": found.before.map(subtree),
         }));
     }
     let (PlannedUndo { path, then, accident, plan }, steps) = prepare(&user, &slot, &target).await?;
@@ -142,8 +138,8 @@ fn group(it: Group, path: &str) -> Value {
 
 fn choice(run: &Accident) -> Value {
     json!({
-        "last": run.last, "path": run.top, "deed": run.deed(), "command": run.selection.map(|it| it.command(&run.top)),
-        "selection": run.selection, "is_undone": run.is_undone, "is_routine": run.is_routine,
+        "last": run.last, "path": run.top, "deed": run.group().deed(), "command": run.selection.command(&run.top),
+        "selection": run.selection, "is_undone": run.is_undone,
     })
 }
 
@@ -243,7 +239,10 @@ async fn plan_reversal(
 ) -> Result<PlannedUndo, Failure> {
     let path = query.path.clone();
     let found = slot.ask(move |source, permissions| source.last_accident(&query, permissions)).await?;
-    let Some(accident @ Accident { selection: Some(selection), changes, .. }) = found.accident else {
+    if !found.choices.is_empty() {
+        return Err(bad_request("this session has several runs of changes here; select one with since and until"));
+    }
+    let Some(accident @ Accident { selection, changes, .. }) = found.accident else {
         return Err(bad_request(
             "this member knows no such change of a persistent znode; only its client can create an ephemeral one",
         ));
@@ -282,7 +281,6 @@ async fn plan_reversal(
             undo::reverse(&then.reversals, &then.hidden, Subtree { znodes: &znodes, hidden: &hidden }, &force);
         // List as left out the znodes that have been recreated with another type, such as a container.
         plan.name_retyped(&then.retyped);
-        plan.warnings.splice(..0, accident.remarks_on_nearby(&path));
         plan.warnings.extend(
             accident.follows_gap.then(|| "The history has a gap, so the accident may have begun earlier.".into()),
         );

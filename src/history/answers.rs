@@ -146,80 +146,26 @@ pub struct Accident {
     /// The deepest path that contains all changed znodes.
     pub top: String,
     pub changes: usize,
-    /// The number of deletions that are not part of the accident, but precede it by at most 10 seconds.
-    /// Commands before release 0.7.0 read it.
-    pub deleted_before: usize,
+    /// Always 0. The commands of release 0.7.0 reject an answer without this field.
+    pub(crate) deleted_before: usize,
     /// The history is missing just before the first change, so the accident may have begun earlier.
     #[serde(rename = "is_cut")]
     pub follows_gap: bool,
-    /// `None` if the server runs release 0.3.0.
-    pub selection: Option<Selection>,
-    /// Nearby runs that the undo leaves out, but that the operator may have meant.
-    #[serde(default)]
-    pub nearby: Vec<Group>,
-    /// Only in a list of choices: all changes of the run's session between two pauses. `None` before release 0.6.0.
+    pub selection: Selection,
+    /// Only in a list: the newest burst of the run's session, if the run is a part of that burst.
     pub whole_session: Option<Group>,
-    /// Only in a list of choices: this run has already been reverted.
-    #[serde(default)]
+    /// Only in a list: this run has already been reverted.
     pub is_undone: bool,
-    /// Only in [`Recent`] and [`Leftovers`]: the changes look like an application's normal work, such as a queue's.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_routine: bool,
-    /// Only in [`Recent`]: the changes in words, kind by kind.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub deeds: Option<String>,
-}
-
-/// What the sessions have done lately, apart from the proposed accident and the choices.
-#[derive(Clone, Default, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Recent {
-    /// The newest first. An entry has no `selection` if it has only ephemeral znodes.
-    pub entries: Vec<Accident>,
-    /// There are more, because the list is full or ACLs hide them.
-    pub is_partial: bool,
-}
-
-/// The znodes that an undo leaves as they are, although the operator may have meant them.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub struct Leftovers {
-    /// By session: recent deletions whose znodes are still missing, and newer creations whose znodes still exist.
-    pub groups: Vec<Accident>,
-    /// A zxid from which to restore missing znodes. A znode deleted after this zxid already had its final value then.
-    #[serde(with = "json::zxid")]
-    pub before_missing: Zxid,
-    /// The zxid just before the accident's first change.
-    #[serde(with = "json::zxid")]
-    pub before_accident: Zxid,
-    /// The search reached a limit, so there may be more.
-    pub is_partial: bool,
 }
 
 impl Accident {
     /// The kind of its changes, if they are of one kind.
     pub fn op(&self) -> Option<Op> {
-        self.selection?.op
+        self.selection.op
     }
 
-    pub fn group(&self) -> Option<Group> {
-        self.selection.map(|selection| Group { selection, changes: self.changes })
-    }
-
-    pub(crate) fn ending_with(last: Change) -> Accident {
-        let (first, top) = (last.zxid, last.path.clone());
-        Accident {
-            last,
-            first,
-            top,
-            changes: 0,
-            deleted_before: 0,
-            follows_gap: false,
-            selection: None,
-            nearby: Vec::new(),
-            whole_session: None,
-            is_undone: false,
-            is_routine: false,
-            deeds: None,
-        }
+    pub fn group(&self) -> Group {
+        Group { selection: self.selection, changes: self.changes }
     }
 }
 
@@ -255,24 +201,22 @@ impl AsMut<Known> for Reversals {
 }
 
 /// The result of the search for the changes to undo: either one accident, or a list of choices.
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct LastAccident {
+    /// The changes that the query has selected, or the only candidate.
     pub accident: Option<Accident>,
-    /// In place of an accident: the runs among which the operator has to choose, the newest first.
-    #[serde(default)]
+    /// In place of an accident: the candidates, the newest first.
     pub choices: Vec<Accident>,
-    /// How many further candidates are not in `choices`, because the list is full or ACLs hide them. `None` before
-    /// release 0.5.0.
-    pub unlisted: Option<usize>,
-    /// Only with choices: a state to reset the subtree to, and the time at which that state ended.
-    /// The state precedes the newest series of choices without a pause between them. `None` before release 0.6.0.
-    #[serde(default, with = "json::point")]
+    /// The runs of creations that are older than all candidates, the newest first.
+    #[serde(default)]
+    pub creations: Vec<Accident>,
+    /// There may be further candidates, because the list is full or ACLs hide them. `None` if the member runs release
+    /// 0.7.0, whose `accident` is a guess among several candidates.
+    pub is_partial: Option<bool>,
+    /// A state to reset the subtree to, and the time at which that state ended. The state precedes the newest series of
+    /// candidates without a pause between them.
+    #[serde(with = "json::point")]
     pub before: Option<(Zxid, WallMs)>,
-    /// Only if the member chose the accident itself. `None` before release 0.6.0.
-    pub leftovers: Option<Leftovers>,
-    /// Only on request. `None` before release 0.7.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recent: Option<Recent>,
     pub known: Known,
 }
 

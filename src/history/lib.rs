@@ -9,7 +9,7 @@
 //! | `replay`, `base` | rebuild a subtree from a snapshot and the journal |
 //! | `timeline`, `index` | find transactions by zxid, time, path or session |
 //! | `access`, `caveats` | apply ACLs to an answer, and warn if the answer is incomplete |
-//! | `accident`, `reversals`, `undo` | choose the changes to undo, find the lost values, and plan the writes |
+//! | `accident`, `reversals`, `undo` | list the changes to undo, find the lost values, and plan the writes |
 //! | `upkeep`, `earlier` | keep the needed files across purges and synchronizations |
 //! | `records` | the streaming format for long answers |
 

@@ -438,7 +438,7 @@ fn a_purge_spares_a_few_snapshots_within_the_bounds() {
 }
 
 #[test]
-fn a_whole_deletion_is_chosen_beside_routine_and_listed_beside_a_rival() {
+fn a_deletion_is_the_accident_only_while_it_is_the_only_candidate() {
     let mut server = Server::new();
     let found = |server: &Server| {
         let found = server.source().last_accident(&at("/t"), Some(server)).unwrap();
@@ -449,14 +449,9 @@ fn a_whole_deletion_is_chosen_beside_routine_and_listed_beside_a_rival() {
     };
     ["/t", "/t/hot", "/t/a", "/t/a/1", "/t/a/2"].iter().for_each(|it| _ = server.create(it, &OPEN_ACL));
     assert_eq!(found(&server), (None, vec![]));
-    (0..10).for_each(|_| _ = server.set("/t/hot"));
-    assert_eq!(found(&server), (None, vec![server.zxid]), "routine is not undone unasked");
-    let deleted = ["/t/a/1", "/t/a/2", "/t/a"].map(|path| (server.delete(path), server.set("/t/hot")).0);
-    server.create("/t/lease", &OPEN_ACL);
-    server.delete("/t/lease");
-    let deletion = (Some((deleted[0], "/t/a".to_owned(), 3)), vec![]);
-    assert_eq!(found(&server), deletion);
-    let written = server.set("/t");
+    let deleted = ["/t/a/1", "/t/a/2", "/t/a"].map(|path| server.delete(path));
+    assert_eq!(found(&server), (Some((deleted[0], "/t/a".to_owned(), 3)), vec![]));
+    let written = server.set("/t/hot");
     assert_eq!(found(&server), (None, vec![written, deleted[0]]));
     let (file, offset) = server.batch_of(deleted[0]);
     file[offset + 110] ^= 1;

@@ -79,7 +79,7 @@ def the_accident_is_picked_from_a_list(_, browser):
         button(page, "Find the accident").click()
         runs = page.locator("dialog ol li")
         expect(runs.locator("p strong")).to_have_text(["changed 1 value", "deleted 1 znode"])
-        expect(page.locator("dialog ul li p strong")).to_have_text(["created 3 znodes, deleted 1 znode, changed 1 value"])
+        expect(page.locator("dialog ul li p strong")).to_have_text(["created 3 znodes"])
         judge_access(page)
         button(runs.last, "Preview").click()
         expect(page.locator("dialog summary")).to_have_text(["/app/gone comes back"])
@@ -92,8 +92,9 @@ def the_accident_is_picked_from_a_list(_, browser):
         other.stop()
         page = browser.open(server, "history/app")
         button(page, "Find the accident").click()
-        button(page.locator("dialog ul li", has_text="created 1 znode, changed 1 value"), "Preview").click()
-        expect(page.locator("dialog summary")).to_have_count(2)
+        expect(page.locator("dialog")).to_contain_text("To undo everything that session")
+        button(page.locator("dialog ol li", has_text="/app/flag"), "Preview").click()
+        expect(page.locator("dialog summary")).to_have_text(["/app/flag is deleted"])
         zk.stop()
 
 

@@ -62,7 +62,7 @@ def wait_until_noted(member, zxid):
     wait_for("the commit is noted", lambda: note.exists() and int.from_bytes(note.read_bytes()[16:24], "little") >= zxid, 60)
 
 
-def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_after_a_kill(operated):
+def test_undo_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_after_a_kill(operated):
     desk, one = operated(data="real", settings=TIGHT)
     done = threading.Event()
 
@@ -73,9 +73,9 @@ def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_af
 
     with one[1].connect(40_000) as client:
         (worker := threading.Thread(target=work, daemon=True)).start()
-        wait_for("the writes are routine", lambda: client.exists("/tables/t1/part-1").version > 10, 60)
+        wait_for("the application is busy", lambda: client.exists("/tables/t1/part-1").version > 10, 60)
         delete_queue(client)
-        first = desk.spawn("undo", "/", "--yes")
+        first = desk.spawn("undo", "/", "--op", "delete", "--yes")
         threading.Thread(target=first.communicate).start()
         wait_for("the undo writes", lambda: client.exists("/queue"), 120, 0.002)
         first.kill()
@@ -90,7 +90,8 @@ def test_undo_alone_brings_a_large_deletion_back_into_a_busy_tree_and_goes_on_af
         assert (client.exists("/queue").children, [client.get(it)[0] for it in paths]) == (100_001, [b"newer", b"entry", b"busy"])
         client.set("/tables", b"wrong")
         client.create("/tables/new")
-    assert "0 created, 1 changed, 0 deleted" in desk.run("undo", "/tables", "--yes")
+        session = hex(client.create("/tables/lock", flags=1)[1].owner)
+    assert "0 created, 1 changed, 0 deleted" in desk.run("undo", "/tables", "--session", session, "--op", "setData", "--yes")
 
 
 @pytest.mark.parametrize("has_quota", [False, True])
@@ -441,7 +442,7 @@ def test_an_undo_mends_recreated_parents_and_names_the_command_for_what_differs(
         culprit.delete("/shop")
         application.create("/shop")
         application.create("/shop/next id", b"1")
-        said = desk.run("undo", "/shop", "--yes", code=9)
+        said = desk.run("undo", "/shop", "--op", "delete", "--yes", code=9)
         assert [application.get(it)[0] for it in paths] == [b"1000", b"1", b"1000"]
         desk.run(*shlex.split(said.split("To overwrite it: ringkeeper")[1].splitlines()[0]), "--yes")
         assert application.get("/shop/next id")[0] == b"2000"
@@ -525,7 +526,7 @@ def test_a_rotated_backup_warns_of_large_zxids_and_fills_an_empty_namesake(opera
     desk.run("shell", "rm", "-r", "/app", "--yes")
     desk.run("shell", "create", "--container", "/app")
     assert "Left out: /app" in desk.run("backup", "restore", file, "--path", "/app", "--only-missing", "--yes")
-    assert "/app: it was created again with another type" in desk.run("undo", "/app", "--yes", code=9)
+    assert "/app: it was created again with another type" in desk.run("undo", "/app", "--op", "delete", "--yes", code=9)
 
 
 def test_the_checks_answer_in_json(operated, tmp_path):

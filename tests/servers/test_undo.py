@@ -1,5 +1,6 @@
-"""What `undo` says that it has left, and the choices of its questions. Each printed command is run as it stands."""
+"""`undo --yes` acts only on a single candidate, and otherwise lists the choices. Each printed command is run as it stands."""
 
+import os
 import re
 import shlex
 
@@ -23,21 +24,58 @@ def values(server):
 
 
 def follow(desk, said, line):
-    desk.run(*shlex.split(re.search(rf"(?s){line}.*?ringkeeper (undo [^\n]*)", said)[1]), "--yes")
+    desk.run(*shlex.split(re.search(rf"(?s){line}.*?ringkeeper (undo [^\n]*)", said)[1]))
 
 
-def test_the_last_lines_name_missing_and_newer_znodes(shop):
+def check_that_no_bad_value_comes_back(desk, server):
+    desk.run("shell", "set", "/shop/k0", "bad")
+    desk.run("undo", "/shop/k0", "--yes")
+    assert values(server)["k0"] == b"first"
+    for value in "bad", "repaired":
+        desk.run("shell", "set", "/shop/k1", value)
+    asked = desk.run("undo", "/shop/k1", "--yes", code=9)
+    assert "RK8024" in asked and values(server)["k1"] == b"repaired"
+    follow(desk, asked, r" 1\. changed 1 value")
+    assert values(server)["k1"] == b"bad"
+    with server.connect() as client:
+        session = client.create("/shop/lock", flags=1)[1].owner
+        for value in b"bad", b"repaired":
+            client.set("/shop/k2", value)
+    desk.run("undo", "/shop/k2", "--session", hex(session), "--yes", code=9)
+    assert values(server)["k2"] == b"repaired"
+
+
+def test_a_repair_is_not_taken_for_the_accident(shop):
+    check_that_no_bad_value_comes_back(*shop)
+
+
+@pytest.mark.skipif("RINGKEEPER_OLD_BIN" not in os.environ, reason="RINGKEEPER_OLD_BIN does not name the last release")
+def test_the_guess_of_a_member_of_the_last_release_is_not_followed(shop):
     desk, server = shop
-    for words in ("create", "/shop/retired"), ("rm", "/shop/retired"), ("set", "/shop/k0", "latest"):
-        desk.run("shell", *words)
+    server.restart(words=[os.environ["RINGKEEPER_OLD_BIN"], "serve", server.cfg])
+    check_that_no_bad_value_comes_back(desk, server)
+
+
+def test_a_listed_command_has_the_options_of_the_command_line(shop):
+    desk, server = shop
+    for name in "k0", "k1":
+        desk.run("shell", "rm", f"/shop/{name}")
+    where = ["-s", f"{desk.server}/shop", "--admin", desk.admin]
+    desk.variables |= {"RINGKEEPER_SERVER": "127.0.0.1:1", "RINGKEEPER_ADMIN": "127.0.0.1:1"}
+    asked = desk.run("undo", "/", "--only-missing", "-y", *where, code=9)
+    commands = re.findall(r"(?m)^ +ringkeeper (undo .*)", asked)
+    assert len(commands) == 3 and all("--only-missing" in it for it in commands)
+    for command in commands:
+        desk.run(*shlex.split(command))
+    assert len(values(server)) == 6
+
+
+def test_a_deletion_in_several_sessions_is_not_undone_in_part(shop):
+    desk, server = shop
     before = values(server)
     for path in *(f"/shop/{name}" for name in before), "/shop":
         desk.run("shell", "rm", path)
-    desk.run("shell", "create", "-p", "/shop/new", "value")
-    last_lines = desk.run("undo", "/shop", "--yes").partition("Done:")[2]
-    follow(desk, last_lines, "Still missing: 6 znodes")
-    assert values(server) == before | {"new": b"value"}
-    follow(desk, last_lines, r"Newer znodes stay: session \w+ created 1 znode at or below /shop/new")
+    follow(desk, desk.run("undo", "/shop", "--yes", code=9), "the whole subtree")
     assert values(server) == before
 
 
@@ -72,17 +110,4 @@ def test_added_znodes_cause_a_question(shop):
     before = values(server)
     desk.run("shell", "create", "/shop/added", "wrong")
     follow(desk, desk.run("undo", "/shop", "--yes", code=9), "created 1 znode")
-    assert values(server) == before
-
-
-def test_the_commands_for_newer_znodes_spare_those_that_were_recreated(shop):
-    desk, server = shop
-    before = values(server)
-    desk.run("shell", "rm", "-r", "/shop", "--yes")
-    with server.connect() as application:
-        for path in "/shop", "/shop/new1", "/shop/k0", "/shop/new2":
-            application.create(path, b"first")
-    for line in desk.run("undo", "/shop", "--yes").splitlines():
-        if line.startswith("Newer znodes stay"):
-            follow(desk, line, "To delete them")
     assert values(server) == before

@@ -180,16 +180,16 @@ def undo_into_a_changing_tree(rig):
         same(rig.zk.get("/moving/a")[0], value or b"old")
 
 
-def undo_lists_what_its_guess_ignores(rig):
+def undo_offers_a_person_the_earlier_creations(rig):
     rig.put({"/drain/config": b"old", "/drain/hosts": b""})
-    rig.shell("set", "/drain/config", "tuned")
     rig.shell("create", "/drain/hosts/wrong")
+    rig.shell("set", "/drain/config", "tuned")
     for answer, preview in ("2", r"delete\s+/drain/hosts/wrong"), ("", r"\+old"):
         terminal = Terminal(rig, "ringkeeper", "undo", "/drain", "--admin", f"127.0.0.1:{rig.admin_port}")
         terminal.play(("", r"1\. changed 1 value.*2\. created 1 znode.*Enter for 1"), (f"{answer}\r", f"{preview}.*Go on"),
                       ("n\r", "nothing was changed"))
         terminal.ends(2)
-    has(run(rig, "undo", "/drain", "--yes").err, "was guessed")
+    run(rig, "undo", "/drain", "--yes")
     same(rig.zk.get("/drain/config")[0], b"old")
 
 
@@ -203,7 +203,7 @@ def undo_asks_where_runs_compete(rig):
     terminal.play(("", r"2\. deleted 1 znode.*Undo which"), ("2\r", r"\+old.*Go on"), ("y\r", "Done"))
     terminal.ends(0)
     same([rig.zk.get(f"/rivals/{name}")[0] for name in ("gone", "set")], [b"old", b"new"])
-    run(rig, *listed[0]["command"].split()[1:], "--yes")
+    run(rig, *listed[0]["command"].split()[1:])
     same(rig.zk.get("/rivals/set")[0], b"old")
 
 
@@ -340,4 +340,4 @@ def the_consoles_undo(rig):
 CHECKS = [history_names_the_writer, reading_the_past, undo_brings_everything_back, undo_and_kinds_of_znodes, undo_leaves_what_is_hidden,
           undo_into_a_changing_tree, undo_that_stops_halfway, moments_and_paths_that_are_refused, a_server_without_a_history,
           a_forgotten_path_is_not_deleted, the_past_of_another_server, a_data_directory_alone, the_consoles_undo,
-          undo_does_not_publish_what_it_removes, undo_lists_what_its_guess_ignores, undo_asks_where_runs_compete]
+          undo_does_not_publish_what_it_removes, undo_offers_a_person_the_earlier_creations, undo_asks_where_runs_compete]

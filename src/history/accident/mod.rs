@@ -1,44 +1,37 @@
-//! Finds the accident for `ringkeeper undo`.
+//! Finds the changes that `ringkeeper undo` can revert.
 //!
-//! The search walks back through the history of a subtree, and groups the changes into runs. If one run is clearly the
-//! accident, that run is returned. Otherwise the answer lists the candidates, and the command asks the user to choose.
+//! The search walks back through the history of a subtree, and groups the changes into runs. It never judges which run
+//! was a mistake. Every run is a *candidate*, with two exceptions:
+//!
+//! - All znodes that the run wrote were deleted since, so an undo of the run alone would change nothing.
+//! - The run only created znodes, and is older than all other runs. Such a run has built the subtree.
+//!
+//! The answer names a run as the accident only if that run is the only candidate.
 
-mod leftovers;
-mod question;
-mod recent;
 mod runs;
 mod walk;
 
 use std::cmp::Reverse;
 
 use ringkeeper_wire::base::{SessionId, WallMs, Zxid};
-use runs::Runs;
+use runs::{Run, Runs};
 use walk::{Visited, Walk};
 
 use crate::Source;
 use crate::access::{AccessFilter, Asker};
-use crate::answers::{Accident, Change, Known, LastAccident, Op, Recent, Selection};
+use crate::answers::{Accident, Change, Changes, Known, LastAccident, Op, Selection};
 use crate::bounds::is_within;
+use crate::caveats::CaveatCode;
 use crate::error::{Error, Start};
 use crate::moment::Moment;
-use crate::undo::upwards;
+use crate::undo::{Force, reverse, upwards};
 
 /// Changes of one session that are closer than this belong together.
 const PAUSE_MS: i64 = 10_000;
-/// How far around an accident other changes are looked at.
-const NEARBY_MS: i64 = 600_000;
-/// A search visits at most this many changes before the accident.
+/// The search for the pause before an accident visits at most this many changes.
 const CHANGES_BEFORE_MAX: usize = 1_000_000;
-/// Bounds on memory.
-const PATHS_MAX: usize = 200_000;
-const RUNS_MAX: usize = 10_000;
-/// A list of candidates has this many of the newest runs, and as many older runs.
-/// Among the older runs, deletions and ACL changes are preferred, and then larger runs.
-const RUNS_LISTED: usize = 15;
-/// A list of candidates also has up to this many runs of creations.
-const CREATIONS_LISTED: usize = 5;
-/// The list of recent changes has up to this many entries of routine work, and as many other entries.
-const RECENT_LISTED: usize = 30;
+/// At most this many runs are compared with the current state. Each comparison reads a snapshot twice.
+const COMPARED_MAX: usize = 3;
 
 /// The arguments of `ringkeeper undo`. `session` and `op` restrict the search to one session and one kind of change.
 #[derive(Clone, Debug, Default)]
@@ -51,22 +44,82 @@ pub struct AccidentQuery {
     pub until: Option<Moment>,
     /// Together with `session`, selects the run that contains this transaction.
     pub around: Option<Zxid>,
-    /// A person will choose, so the answer also lists the recent changes of every session.
-    pub lists_recent: bool,
+}
+
+impl AccidentQuery {
+    /// Whether a run of this kind is a candidate even if it is older than all other runs.
+    fn is_always_candidate(&self, op: Op) -> bool {
+        op != Op::Create || self.op == Some(Op::Create)
+    }
 }
 
 impl Accident {
+    /// An empty set of changes, to which [`Accident::add_older`] must first add `last`.
+    fn ending_with(last: Change, op: Option<Op>) -> Accident {
+        Accident {
+            first: last.zxid,
+            top: last.path.clone(),
+            changes: 0,
+            deleted_before: 0,
+            follows_gap: false,
+            selection: Selection { session: last.session, op, after: last.zxid, through: last.zxid },
+            whole_session: None,
+            is_undone: false,
+            last,
+        }
+    }
+
     /// Adds a change, and shortens `top` to the common ancestor of all changed paths.
     fn add_older(&mut self, change: &Change) {
         let length = upwards(&self.top).find(|it| is_within(&change.path, it)).map_or(1, str::len);
         self.top.truncate(length);
-        (self.first, self.changes) = (change.zxid, self.changes + 1);
+        (self.first, self.selection.after, self.changes) = (change.zxid, Zxid(change.zxid.0 - 1), self.changes + 1);
+    }
+}
+
+impl LastAccident {
+    /// Sorts `runs` into candidates and earlier creations. This is the only place that makes a run the accident.
+    fn listing(mut runs: Vec<Accident>, query: &AccidentQuery, is_partial: bool, known: Known) -> LastAccident {
+        runs.sort_by_key(|it| Reverse(it.last.zxid));
+        let always = runs.iter().filter(|it| it.op().is_some_and(|op| query.is_always_candidate(op)));
+        let oldest = always.map(|it| it.first).min();
+        let (mut choices, creations): (Vec<_>, _) =
+            runs.into_iter().partition(|it| oldest.is_some_and(|oldest| it.last.zxid >= oldest));
+        let accident = if choices.len() == 1 && !is_partial { choices.pop() } else { None };
+        LastAccident { accident, choices, creations, is_partial: Some(is_partial), before: None, known }
     }
 
-    /// Selects the session's changes of the kind `op`, from the first change to the last.
-    fn with_selection(self, op: Option<Op>) -> Accident {
-        let (session, after, through) = (self.last.session, Zxid(self.first.0 - 1), self.last.zxid);
-        Accident { selection: Some(Selection { session, op, after, through }), ..self }
+    /// Lists the runs in the answer of a history query. Such an answer does not show which znodes were ephemeral, or
+    /// whether a run began before the history.
+    pub fn of_changes(Changes { changes, has_more, known, .. }: Changes, query: &AccidentQuery) -> LastAccident {
+        let mut runs = Runs::new(query);
+        changes.into_iter().filter_map(Visited::of).all(|it| runs.add_older(&it));
+        // Among the other caveats are changes that ACLs hide, and a query that has reached its time limit.
+        let is_partial = has_more || known.caveats.iter().any(|it| it.code == CaveatCode::Other);
+        let mut found = runs.finish(Known { caveats: Vec::new(), ..known });
+        found.accident.iter_mut().for_each(|it| it.follows_gap = true);
+        if is_partial { found.into_partial() } else { found }
+    }
+
+    /// The candidates, and then the earlier creations.
+    pub fn runs(&self) -> impl Iterator<Item = &Accident> {
+        self.accident.iter().chain(&self.choices).chain(&self.creations)
+    }
+
+    /// Records that there may be further candidates, so that the user must choose.
+    pub fn into_partial(mut self) -> LastAccident {
+        self.choices.extend(self.accident.take());
+        LastAccident { is_partial: Some(true), ..self }
+    }
+
+    /// Combines two lists for the same query. The result has the runs of both, each in its longest form.
+    pub fn merge(self, other: LastAccident, query: &AccidentQuery) -> LastAccident {
+        let key = |it: &Accident| (it.last.session, it.op(), it.last.zxid);
+        let mut runs = Vec::from_iter(self.runs().chain(other.runs()).cloned());
+        runs.sort_by_key(|it| (key(it), it.first, Reverse(it.changes), it.follows_gap));
+        runs.dedup_by_key(|it| key(it));
+        let is_partial = [self.is_partial, other.is_partial].contains(&Some(true));
+        LastAccident { before: self.before.max(other.before), ..Self::listing(runs, query, is_partial, self.known) }
     }
 }
 
@@ -79,17 +132,16 @@ impl Walk<'_> {
         let mut boundary_zxid = None;
         self.visit_newest_first(&mut |Visited { change, op, .. }| {
             if selection.has(change.session, change.zxid, op) {
-                found.get_or_insert_with(|| Accident::ending_with(change.clone())).add_older(&change);
+                found.get_or_insert_with(|| Accident::ending_with(change.clone(), selection.op)).add_older(&change);
                 start_time = change.time;
                 return true;
             }
             if change.zxid <= selection.after {
-                let (Some(accident), earlier_ms) = (&mut found, start_time.0.saturating_sub(change.time.0)) else {
+                let (Some(accident), earlier_ms) = (&found, start_time.0.saturating_sub(change.time.0)) else {
                     return false;
                 };
                 let creates_subtree = op == Op::Create && change.path == accident.top;
-                boundary_zxid = boundary_zxid.or((earlier_ms > PAUSE_MS || creates_subtree).then_some(change.zxid));
-                accident.deleted_before += usize::from(boundary_zxid.is_none() && op == Op::Delete);
+                boundary_zxid = (earlier_ms > PAUSE_MS || creates_subtree).then_some(change.zxid);
                 changes_before_selection += 1;
                 return boundary_zxid.is_none() && changes_before_selection <= CHANGES_BEFORE_MAX;
             }
@@ -109,30 +161,32 @@ impl Walk<'_> {
         accident.follows_gap = !is_one_write
             && missing_through_zxid
                 .is_some_and(|end| !self.timeline.was_reached_by(end, WallMs(start_time.0.saturating_sub(PAUSE_MS))));
-        Ok(Some(accident.with_selection(selection.op)))
+        Ok(Some(accident))
     }
 
-    /// Returns the accident and `false`, or the candidates and `true` if the user must choose.
-    fn search(&mut self, query: &AccidentQuery, reaches_tree_creation: bool) -> Result<(Vec<Accident>, bool), Error> {
-        let mut runs = Runs::default();
-        self.visit_newest_first(&mut |visited| runs.add_older(visited, query))?;
-        let (found, must_ask) = runs.finish(query);
-        // Without a run, select only the transaction that `query.around` names.
-        let single_transaction = |(session, zxid): (_, Zxid)| Selection {
-            session,
-            op: query.op,
-            after: Zxid(zxid.0.saturating_sub(1)),
-            through: zxid,
-        };
-        // If `query.around` names a creation, ignore its run. The undo would otherwise also delete the other znodes
-        // that the session created.
-        let run =
-            found.first().and_then(|it| it.selection).filter(|it| it.op != Some(Op::Create) || query.around.is_none());
-        let chosen = run.or(query.session.zip(query.around).map(single_transaction));
-        let Some(selection) = chosen.filter(|_| !must_ask) else { return Ok((found, must_ask)) };
-        let mut accident = Vec::from_iter(self.describe(selection, reaches_tree_creation)?);
-        accident.iter_mut().zip(found).for_each(|(it, run)| it.nearby = run.nearby);
-        Ok((accident, false))
+    /// Selects the run of `session` that contains the transaction `zxid`, or else only that transaction.
+    fn run_around(&mut self, session: SessionId, op: Option<Op>, zxid: Zxid) -> Result<Selection, Error> {
+        let mut found = None::<Run>;
+        // A creation is undone alone. The undo would otherwise also delete the other znodes that the session created.
+        if let Some(op) = op.filter(|op| *op != Op::Create) {
+            self.visit_newest_first(&mut |visited| {
+                let is_own = visited.change.session == session;
+                let is_of_kind = is_own && visited.op == op;
+                let is_over = |run: &Run| {
+                    run.has_paused_since(visited.change.time) || is_of_kind && !run.continues_with(&visited)
+                };
+                if found.as_ref().is_none_or(is_over) {
+                    if visited.change.zxid < zxid {
+                        return false;
+                    }
+                    found = is_of_kind.then(|| Run::ending_with(&visited));
+                }
+                found.iter_mut().filter(|_| is_own).for_each(|run| run.add_older(&visited, run.may_grow()));
+                true
+            })?;
+        }
+        let transaction = Selection { session, op, after: Zxid(zxid.0.saturating_sub(1)), through: zxid };
+        Ok(found.map(|run| run.summary.selection).filter(|it| it.span().contains(zxid)).unwrap_or(transaction))
     }
 
     /// Summarizes the changes of `session` in the range that the user gave. Fails if the history lacks part of that
@@ -155,87 +209,83 @@ impl Walk<'_> {
 }
 
 impl Source<'_> {
-    /// Finds the accident, or the candidates for it. `asker` is the client. If it is `None`, no ACLs are checked.
+    /// Describes the selected changes, or lists the candidates. `asker` is the client. If it is `None`, no ACLs are
+    /// checked.
     pub fn last_accident(&self, query: &AccidentQuery, asker: Option<&dyn Asker>) -> Result<LastAccident, Error> {
         let (path, timeline) = (&*query.path, self.timeline_for(&query.path)?);
         let (oldest_state, start_reason) = timeline.start()?;
+        let reaches_tree_creation = start_reason == Start::Created;
         let mut walk = Walk { timeline: &timeline, path, oldest_zxid: oldest_state.0, gaps: Vec::new() };
-        let (mut found, must_ask) = match query.session.zip(query.since) {
-            Some((session, since)) => (Vec::from_iter(walk.describe_range(session, since, query)?), false),
-            None => walk.search(query, start_reason == Start::Created)?,
+        let selected = |accident| LastAccident { accident, is_partial: Some(false), ..LastAccident::default() };
+        let mut found = match (query.session, query.since, query.around) {
+            (Some(session), Some(since), _) => selected(walk.describe_range(session, since, query)?),
+            (Some(session), None, Some(zxid)) => {
+                let selection = walk.run_around(session, query.op, zxid)?;
+                selected(walk.describe(selection, reaches_tree_creation)?)
+            }
+            _ => {
+                let mut runs = Runs::new(query);
+                walk.visit_newest_first(&mut |visited| runs.add_older(&visited))?;
+                let mut found = runs.finish(Known::default());
+                if let Some(only) = &mut found.accident {
+                    let described = walk.describe(only.selection, reaches_tree_creation)?;
+                    only.follows_gap = described.is_some_and(|it| it.follows_gap);
+                }
+                found
+            }
         };
-        let details =
-            if must_ask { walk.candidate_details(&mut found, query)? } else { question::CandidateDetails::default() };
-        let candidate_count = found.len() + details.creations.len();
-        let newest_count = RUNS_LISTED.min(found.len());
-        found[newest_count..].sort_by_key(|it| Reverse((it.last.op != "setData", it.changes)));
-        found.truncate(2 * RUNS_LISTED);
-        found.extend(details.creations.into_iter().take(CREATIONS_LISTED));
         let filter = asker.map(|asker| AccessFilter { timeline: &timeline, asker });
-        self.keep_visible(&mut found, filter.as_ref(), path)?;
-        if found.is_empty() && candidate_count > 0 {
+        let (mut only, choice_count) = (Vec::from_iter(found.accident.take()), found.choices.len());
+        let has_candidates = only.len() + choice_count > 0;
+        for runs in [&mut only, &mut found.choices, &mut found.creations] {
+            self.keep_visible(runs, filter.as_ref(), path)?;
+        }
+        if has_candidates && only.is_empty() && found.choices.is_empty() {
             return Err(Error::Hidden(path.to_owned()));
         }
-        self.mark_undone(&mut found, &details.overwritten_runs, asker);
-        let mut leftovers = None;
-        // Leftovers are related changes that the undo skips. They are listed only if the search chose the accident.
-        if let Some(accident) = found.first().filter(|_| !must_ask && query.since.is_none() && query.around.is_none()) {
-            let collected = leftovers.insert(walk.leftovers(accident)?);
-            self.keep_visible(&mut collected.groups, filter.as_ref(), path)?;
-        }
-        let recent = query.lists_recent.then(|| self.recent(&mut walk, &found, filter.as_ref())).transpose()?;
+        self.mark_undone(&mut found.choices, asker);
         let has_forgotten_subtree = self.bounds.forgotten.iter().any(|it| is_within(it, path));
-        let mut caveats = Vec::from_iter(
+        let caveats = Vec::from_iter(
             has_forgotten_subtree.then(|| format!("ringkeeper.historyForget hides some of the changes below {path}.")),
         );
-        // Commands before release 0.5.0 cannot list candidates, and show only this remark.
-        caveats.extend(
-            must_ask.then(|| "several changes may be meant: give --op or --session, or use release 0.5.0".to_owned()),
-        );
-        let (unlisted, known) = (Some(candidate_count - found.len()), Known::new(oldest_state, caveats, walk.gaps));
-        Ok(LastAccident {
-            accident: found.pop_if(|_| !must_ask),
-            choices: found,
-            unlisted,
-            before: details.rewind_to,
-            leftovers,
-            recent,
-            known,
-        })
+        let found = LastAccident { accident: only.pop(), known: Known::new(oldest_state, caveats, walk.gaps), ..found };
+        Ok(if found.choices.len() < choice_count { found.into_partial() } else { found })
     }
 
-    /// The recent changes, without those that `offered` has already.
-    fn recent(
-        &self,
-        walk: &mut Walk<'_>,
-        offered: &[Accident],
-        filter: Option<&AccessFilter<'_>>,
-    ) -> Result<Recent, Error> {
-        let (mut entries, is_complete) = walk.recent(offered.first().map_or(self.through, |it| it.first))?;
-        let range = |it: &Accident| (it.last.session, it.first, it.last.zxid, it.changes);
-        entries.retain(|entry| !offered.iter().any(|it| range(it) == range(entry)));
-        let (count, mut listed) = (entries.len(), [0; 2]);
-        entries.retain(|it| {
-            listed[usize::from(it.is_routine)] += 1;
-            listed[usize::from(it.is_routine)] <= RECENT_LISTED
-        });
-        self.keep_visible(&mut entries, filter, walk.path)?;
-        Ok(Recent { is_partial: !is_complete || entries.len() < count, entries })
-    }
-
-    /// Sorts the runs, the newest first. Removes those whose last change the asker may not see, and names the writers.
+    /// Removes the runs whose last change the asker may not see, and names the writers. The newest run must be first.
     fn keep_visible(
         &self,
         runs: &mut Vec<Accident>,
         filter: Option<&AccessFilter<'_>>,
         path: &str,
     ) -> Result<(), Error> {
-        runs.sort_by_key(|it| Reverse(it.last.zxid));
         let mut shown = Vec::from_iter(runs.iter().map(|it| it.last.clone()));
         filter.map_or(Ok(()), |it| it.hide_changes(&mut shown, path))?;
         runs.retain(|it| shown.contains(&it.last));
         self.name_writers(&mut shown);
         runs.iter_mut().zip(shown).for_each(|(it, last)| it.last = last);
         Ok(())
+    }
+
+    /// Marks the runs that are already undone. Only a run whose last znode a newer run may have changed is compared with
+    /// the current state.
+    fn mark_undone(&self, runs: &mut [Accident], asker: Option<&dyn Asker>) {
+        let may_be_undone = |at: &usize| runs[..*at].iter().any(|newer| is_within(&runs[*at].last.path, &newer.top));
+        for at in Vec::from_iter((0..runs.len()).filter(may_be_undone).take(COMPARED_MAX)) {
+            // A run that is too large to compare stays unmarked.
+            runs[at].is_undone = self.is_undone(&runs[at].top, runs[at].selection, asker) == Ok(true);
+        }
+    }
+
+    /// Whether an undo of `selection` would find nothing to restore. Fails if the changes need more than one page.
+    fn is_undone(&self, top: &str, selection: Selection, asker: Option<&dyn Asker>) -> Result<bool, Error> {
+        let (now, mut page) = (self.past(top, Moment::Zxid(self.through), None, asker)?, None);
+        let rest = self.reversals(top, selection, asker, &mut |next| match page.replace(next) {
+            None => Ok(()),
+            Some(_) => Err(Error::TooLarge { bytes_max: self.answer_bytes_max }),
+        })?;
+        let plan = reverse(&page.unwrap_or_default(), &rest.hidden, (&now).into(), &Force::Normal);
+        // `leaves_a_gap` means that the undo would skip a persistent znode that may still differ.
+        Ok(plan.differences.is_empty() && !plan.left_out.values().any(|it| it.leaves_a_gap()))
     }
 }

@@ -1,19 +1,17 @@
-//! Visits the changes of a subtree from newest to oldest, for the search that decides what `ringkeeper undo` reverses.
+//! Visits the changes of a subtree from newest to oldest, for the search of `ringkeeper undo`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use ringkeeper_wire::base::{SessionId, Zxid};
-use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn, TxnHeader};
+use ringkeeper_wire::codec::txn::{CreateKind, Entry, Txn};
 
-use super::NEARBY_MS;
 use crate::answers::{Change, Op, Stretch};
 use crate::bounds::is_within;
 use crate::error::Error;
 use crate::index::Key;
 use crate::timeline::{BlockOrGap, Timeline};
-use crate::undo::sequence;
-use crate::writes::{Write, each_write};
+use crate::writes::each_write;
 
 /// Only its creation shows that a deleted znode was ephemeral. The search for the creation covers this many changes.
 const DELAYED_MAX: usize = 20_000;
@@ -23,37 +21,18 @@ pub(super) struct Visited {
     pub change: Change,
     pub op: Op,
     pub path_hash: u64,
-    /// `None` for a part that the change does not write.
-    pub value_and_acl_hashes: [Option<u64>; 2],
-    /// Zero unless this is a deletion whose creation was found.
-    pub deleted_czxid: Zxid,
     /// The change creates or deletes an ephemeral znode.
     pub is_ephemeral: bool,
 }
 
 impl Visited {
-    /// Whether it creates a znode with a value. Sequential znodes do not count, because queues add them all the time.
-    pub fn adds_data(&self) -> bool {
-        self.op == Op::Create && self.change.bytes > Some(0) && sequence(&self.change.path).is_none()
-    }
-
-    fn of(write: &Write<'_>, header: &TxnHeader) -> Option<Visited> {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let value_hash = |data: Option<&[u8]>| data.map_or(u64::MAX, |it| crc32c::crc32c(it).into());
+    /// Returns `None` for a change that no client asked for, such as the removal of an empty container.
+    pub fn of(change: Change) -> Option<Visited> {
         Some(Visited {
-            value_and_acl_hashes: match write.txn {
-                Txn::Create { data, acl, .. } => [Some(value_hash(data.as_deref())), Some(hasher.hash_one(&**acl))],
-                Txn::SetData { data, .. } => [Some(value_hash(data.as_deref())), None],
-                Txn::SetAcl { acl, .. } => [None, Some(hasher.hash_one(&**acl))],
-                // A deletion. No CRC can equal this number, or the `u64::MAX` of a null value.
-                _ => [Some(u64::MAX - 1); 2],
-            },
-            // Skip changes that no client asked for, such as the removal of an empty container.
-            op: write.client_op().filter(|_| header.session != SessionId::NONE)?,
-            deleted_czxid: Zxid::ZERO,
-            change: write.change(header),
-            path_hash: hasher.hash_one(write.path),
-            is_ephemeral: matches!(write.txn, Txn::Create { kind: CreateKind::Plain { ephemeral: true, .. }, .. }),
+            op: Op::parse(&change.op).filter(|_| change.session != SessionId::NONE)?,
+            path_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&change.path),
+            is_ephemeral: false,
+            change,
         })
     }
 }
@@ -76,18 +55,16 @@ impl DelayQueue {
         } else if visited.op == Op::Create
             && let Some(position) = self.unmatched_deletions.remove(&visited.path_hash)
         {
-            let deletion = &mut self.delayed[position - self.released_count];
-            (deletion.is_ephemeral, deletion.deleted_czxid) = (visited.is_ephemeral, visited.change.zxid);
+            self.delayed[position - self.released_count].is_ephemeral = visited.is_ephemeral;
         }
         self.delayed.push_back(visited);
     }
 
     /// Releases the newest change, unless it is a deletion whose creation may still be found.
     fn pop(&mut self) -> Option<Visited> {
-        let (newest, oldest) = (self.delayed.front()?, self.delayed.back()?);
+        let newest = self.delayed.front()?;
         if self.unmatched_deletions.get(&newest.path_hash) == Some(&self.released_count) {
-            if self.delayed.len() < DELAYED_MAX && newest.change.time.0.saturating_sub(oldest.change.time.0) < NEARBY_MS
-            {
+            if self.delayed.len() < DELAYED_MAX {
                 return None;
             }
             self.unmatched_deletions.remove(&newest.path_hash);
@@ -110,11 +87,7 @@ impl Walk<'_> {
     /// Calls `visit` with each change, newest first, until it returns false. Skips the creations and deletions of
     /// ephemeral znodes.
     pub fn visit_newest_first(&mut self, visit: &mut dyn FnMut(Visited) -> bool) -> Result<(), Error> {
-        self.visit_all_newest_first(&mut |visited| visited.is_ephemeral || visit(visited))
-    }
-
-    /// As [`Walk::visit_newest_first`], but skips nothing.
-    pub fn visit_all_newest_first(&mut self, visit: &mut dyn FnMut(Visited) -> bool) -> Result<(), Error> {
+        let mut visit = |visited: Visited| visited.is_ephemeral || visit(visited);
         let (timeline, keys, mut queue) = (self.timeline, Key::subtree(self.path), DelayQueue::default());
         let through = timeline.source.through;
         for segment_index in timeline.segments_covering(self.oldest_zxid, through).rev() {
@@ -123,7 +96,7 @@ impl Walk<'_> {
             {
                 for visited in self.read(piece)?.into_iter().rev() {
                     queue.push(visited);
-                    if !std::iter::from_fn(|| queue.pop()).all(&mut *visit) {
+                    if !std::iter::from_fn(|| queue.pop()).all(&mut visit) {
                         return Ok(());
                     }
                 }
@@ -147,7 +120,11 @@ impl Walk<'_> {
                             && !source.bounds.forgets(write.path)
                             && zxid_range.contains(header.zxid)
                         {
-                            found.extend(Visited::of(&write, header));
+                            let is_ephemeral = matches!(
+                                write.txn,
+                                Txn::Create { kind: CreateKind::Plain { ephemeral: true, .. }, .. }
+                            );
+                            found.extend(Visited::of(write.change(header)).map(|it| Visited { is_ephemeral, ..it }));
                         }
                     });
                 })

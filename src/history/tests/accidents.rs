@@ -1,15 +1,15 @@
 //! Randomized tests of `undo`. In each *story*, one session (the culprit) damages a subtree while an application keeps
 //! working in it. The story tracks what each znode should contain, and compares that with the result of the undo.
 
+mod candidates;
 mod compound;
-mod recent;
 
 use std::collections::BTreeSet;
 
 use ringkeeper_wire::base::{SplitMix64, path};
 
 use super::*;
-use crate::answers::{Op, Selection};
+use crate::answers::{Accident, Op, Selection};
 use crate::records::Record;
 use crate::undo::{self, Force, Plan, Step};
 
@@ -264,24 +264,17 @@ enum Ending {
     Right,
     /// An answer to the question restored the right state.
     Asked,
-    /// Nothing was changed, and the advice of the error restored the right state.
-    Stopped,
-    /// Nothing wrong was written, and the commands in the last lines restored the rest.
-    Completed,
 }
 
 /// Runs one story. Fails if the undo leaves the wrong state.
 fn run(seed: u64, op: Op, planner: Planner) -> Result<Ending, String> {
     let (mut s, parents) = installed(seed);
-    // A run that overwrites the whole accident looks like the accident, so those stories name the session.
-    let names_session = s.rng.chance(400);
-    let parents = &parents[usize::from(!names_session)..];
+    let (names_session, parents) = (s.rng.chance(400), &parents[..]);
     (0..s.rng.below(8)).for_each(|_| s.work(parents, true));
-    let top = if s.rng.chance(500) && (op != Op::SetData || names_session) { "/app/a" } else { "/app" };
+    let top = if s.rng.chance(500) { "/app/a" } else { "/app" };
     let since = Some(zxid(s.server.zxid)).filter(|_| names_session && s.rng.chance(500));
     let began = Zxid(s.server.zxid);
     s.accident(op, top, parents);
-    let was_deleted = !s.living.contains_key("/app") && s.lost.values().any(|(value, _)| !value.is_empty());
     (0..s.rng.below(10)).for_each(|_| s.work(parents, true));
 
     let (due, page_bytes) = (s.oracle(op), 1500 << s.rng.below(6));
@@ -289,12 +282,14 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<Ending, String> {
     let query = AccidentQuery { session: names_session.then_some(CULPRIT), since, ..at("/app") };
     let found = source.last_accident(&query, None).unwrap();
     let is_asked = found.accident.is_none();
-    assert!(!(is_asked && was_deleted), "seed {seed}: a deleted path needs a question\n{}", s.log.join("\n"));
-    let listed =
-        found.choices.into_iter().find(|it| it.last.session == CULPRIT && it.op() == Some(op) && it.first > began);
-    let accident =
-        found.accident.or(listed).ok_or(format!("seed {seed}: the list lacks the accident\n{}", s.log.join("\n")))?;
-    let plan = planner(&source, &accident.top, accident.selection.unwrap(), &Force::Normal);
+    let is_culprits = |it: &Accident| it.last.session == CULPRIT && it.first > began;
+    // A list that may lack the accident must say so. The operator then narrows it.
+    let narrowed = AccidentQuery { session: Some(CULPRIT), op: Some(op), ..query };
+    let found = if found.is_partial == Some(true) { source.last_accident(&narrowed, None).unwrap() } else { found };
+    let accident = (found.accident.filter(is_culprits))
+        .or(found.choices.into_iter().find(|it| is_culprits(it) && it.op() == Some(op)))
+        .ok_or(format!("seed {seed}: the answer lacks the accident\n{}", s.log.join("\n")))?;
+    let plan = planner(&source, &accident.top, accident.selection, &Force::Normal);
     s.carry_out(&plan);
     let named = BTreeSet::from_iter(plan.left_out.iter().filter(|it| it.1.leaves_a_gap()).map(|it| it.0.clone()));
     if (&s.living, &named) != (&due.0, &due.1) {
@@ -306,8 +301,7 @@ fn run(seed: u64, op: Op, planner: Planner) -> Result<Ending, String> {
     }
     // The suggested command overwrites its znode, and no other.
     if let Some(path) = named.first() {
-        let plan =
-            planner(&s.server.source(), path, accident.selection.unwrap(), &Force::Overwrite(Some(path.clone())));
+        let plan = planner(&s.server.source(), path, accident.selection, &Force::Overwrite(Some(path.clone())));
         s.carry_out(&plan);
         assert_eq!((plan.differences.len(), &s.living[path].0), (1, &s.lost[path].0), "seed {seed}");
     }
@@ -336,72 +330,20 @@ fn an_undo_takes_back_the_accident_and_keeps_the_work_of_others() {
     }
     println!("{endings:?}, {} wrong", wrong.len());
     assert!(wrong.is_empty(), "{}", wrong.iter().min_by_key(|it| it.len()).unwrap());
-    assert!(endings[&("one run", Ending::Right)] > endings[&("one run", Ending::Asked)] / 2);
+    assert!([Ending::Right, Ending::Asked].iter().all(|it| endings.contains_key(&("one run", *it))));
 }
 
-/// The sessions of the chosen run, or of the listed ones.
+/// The session of the only candidate, or the sessions of the listed ones.
 fn meant(s: &Story, op: Option<Op>) -> Result<SessionId, Vec<SessionId>> {
     let found = s.server.source().last_accident(&AccidentQuery { op, ..at("/app") }, None).unwrap();
     found.accident.map(|it| it.last.session).ok_or(found.choices.iter().map(|it| it.last.session).collect())
 }
 
 #[test]
-fn locks_consumers_and_undone_runs_raise_no_question_but_an_emptied_queue_does() {
-    for op in [Op::Delete, Op::SetData, Op::SetAcl] {
-        let mut s = story(1);
-        let job = |s: &mut Story, consumer| {
-            let path = format!("/app/job-{:010}", s.server.zxid);
-            s.create(APPLICATION, &path, (b"v".to_vec(), OPEN), false);
-            s.lock(consumer, "/app");
-            s.delete(consumer, &path);
-        };
-        ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), OPEN), false));
-        assert_eq!(meant(&s, Some(Op::Create)), Ok(OWNER));
-        s.delete(OWNER, "/app/b");
-        s.create(OPERATOR, "/app/b", (b"v".to_vec(), OPEN), false);
-        job(&mut s, CONSUMER);
-        match op {
-            Op::Delete => s.delete(CULPRIT, "/app/a"),
-            Op::SetData => s.set(CULPRIT, "/app/a", Vec::new()),
-            _ => s.set_acl(CULPRIT, "/app/a", list(0)),
-        }
-        s.server.time += 3_600_000;
-        job(&mut s, CONSUMER);
-        assert_eq!(meant(&s, None), if op == Op::SetAcl { Err(vec![CONSUMER, CULPRIT]) } else { Ok(CULPRIT) });
-        assert_eq!(meant(&s, Some(op)), Ok(CULPRIT));
-        job(&mut s, OPERATOR);
-        assert_eq!(meant(&s, None).unwrap_err()[0], OPERATOR);
-    }
-}
-
-#[test]
-fn an_undo_is_not_undone_unasked_and_a_write_in_the_ruins_is_no_rival() {
-    let mut s = story(1);
-    ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), 0), false));
-    s.set_acl(CULPRIT, "/app/a", list(OPEN));
-    s.set_acl(OPERATOR, "/app/a", list(0));
-    assert_eq!(meant(&s, None), Err(vec![OPERATOR]));
-    s.set(CULPRIT, "/app/b", Vec::new());
-    assert_eq!(meant(&s, None), Err(vec![CULPRIT, OPERATOR]), "a return to an earlier ACL may be the accident");
-    ["/app/b", "/app/a", "/app"].iter().for_each(|it| s.delete(CULPRIT, it));
-    s.ensure(APPLICATION, "/app/a");
-    s.set(APPLICATION, "/app/a", b"alive".to_vec());
-    assert_eq!(meant(&s, None), Ok(CULPRIT));
-    s.create(APPLICATION, "/app/member", (b"v".to_vec(), OPEN), true);
-    s.set(APPLICATION, "/app/member", b"alive".to_vec());
-    s.ensure(APPLICATION, "/app/new");
-    s.set(APPLICATION, "/app/new", b"alive".to_vec());
-    assert_eq!(meant(&s, None), Ok(CULPRIT));
-    s.create(OWNER, "/app/release", (b"v".to_vec(), 0), false);
-    s.set(OWNER, "/app/release", b"wrong".to_vec());
-    assert_eq!(meant(&s, None).unwrap_err()[0], OWNER, "the deletion may have begun a redeployment");
-}
-
-#[test]
 fn a_run_that_may_be_only_a_part_of_the_accident_is_not_taken_unasked() {
     const JOBS: [&str; 3] = ["/app/j-0000000001", "/app/j-0000000002", "/app/j-0000000003"];
-    type Accident = fn(&mut Story);
-    let accidents: [(&str, Accident); 6] = [
+    type Happening = fn(&mut Story);
+    let accidents: [(&str, Happening); 6] = [
         ("creations after a narrowed ACL", |s| {
             s.set_acl(OWNER, "/app/a", list(0));
             s.ensure(CULPRIT, "/app/new");
@@ -447,7 +389,7 @@ fn the_oracle_objects_to_a_return_to_one_moment() {
 }
 
 #[test]
-fn a_pause_is_reported_and_a_second_undo_does_not_undo_the_first() {
+fn a_pause_splits_a_deletion_and_a_second_undo_changes_nothing() {
     let mut s = story(1);
     ["/app", "/app/a", "/app/b"].iter().for_each(|it| s.create(OWNER, it, (b"v".to_vec(), 0), false));
     s.delete(CULPRIT, "/app/a");
@@ -456,13 +398,11 @@ fn a_pause_is_reported_and_a_second_undo_does_not_undo_the_first() {
     s.lock(APPLICATION, "/app");
     for differences in [2, 0] {
         s.server.time += 3_600_000;
-        // The first undo's own writes make the second one ask.
-        assert_eq!(meant(&s, None).is_ok(), differences > 0);
         let deletion = AccidentQuery { op: Some(Op::Delete), ..at("/app") };
-        let accident = s.server.source().last_accident(&deletion, None).unwrap().accident.unwrap();
-        let remark = "deleted 1 znode before that. To undo that: ringkeeper undo /app --session 0x2 --op delete --since 0x3 --until 0x4";
-        assert!(accident.remarks_on_nearby("/app")[0].ends_with(remark), "{accident:?}");
-        let plan = inverse(&s.server.source(), "/app", accident.selection.unwrap(), &Force::Normal);
+        let choices = s.server.source().last_accident(&deletion, None).unwrap().choices;
+        let command = "ringkeeper undo /app --session 0x2 --op delete --since 0x3 --until 0x4";
+        assert_eq!(choices[1].selection.command("/app"), command);
+        let plan = inverse(&s.server.source(), "/app", choices[0].selection, &Force::Normal);
         assert_eq!(plan.differences.len(), differences);
         s.carry_out(&plan);
     }
@@ -501,7 +441,8 @@ fn consumed_jobs_stay_consumed_and_a_private_namesake_stays_private() {
     s.create(APPLICATION, "/app/cfg", (Vec::new(), 0), false);
     s.create(APPLICATION, "/app/q/job", (Vec::new(), 0), false);
     s.delete(CONSUMER, "/app/q/job");
-    let set = s.server.source().last_accident(&at("/app"), None).unwrap().choices[1].selection.unwrap();
+    let found = s.server.source().last_accident(&at("/app"), None).unwrap();
+    let set = found.runs().find(|it| it.last.session == CULPRIT).unwrap().selection;
     s.carry_out(&inverse(&s.server.source(), "/app", set, &Force::Normal));
     assert_eq!(Vec::from_iter(s.living.keys()), ["/app", "/app/cfg", "/app/cfg/a", "/app/q"]);
     assert_eq!(s.living["/app/cfg"], (b"v".to_vec(), 0));

@@ -20,8 +20,7 @@ pub use reversal::{Fate, Force, Reversal, Versions, reverse};
 use ringkeeper_state::tree::{TreeRules, ZnodeKind, acl, looks_like_ttl};
 use ringkeeper_wire::base::{Acl, OPEN_ACL, Zxid, path};
 pub use steps::{Rights, Step, progress, requests};
-pub(crate) use wording::deed;
-pub use wording::reset_command;
+pub use wording::{quoted, reset_command};
 
 use crate::answers::{Past, Znode};
 
@@ -344,6 +343,6 @@ fn warnings(plan: &Plan, wanted_by_path: &ByPath<'_>, current_by_path: &ByPath<'
 }
 
 /// The ten digits at the end of a sequential znode's name.
-pub fn sequence(path: &str) -> Option<i64> {
+fn sequence(path: &str) -> Option<i64> {
     path.get(path.len().checked_sub(10)?..).filter(|it| it.bytes().all(|byte| byte.is_ascii_digit()))?.parse().ok()
 }

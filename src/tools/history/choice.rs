@@ -1,84 +1,150 @@
-//! Lets the user choose what `ringkeeper undo` reverses, from a numbered list of candidates.
+//! Lets the user choose what `ringkeeper undo` reverses, from a numbered list of runs.
 //!
-//! A person at a terminal sees the recent changes of every session. A script sees a list only if the server cannot
-//! tell which changes were the accident.
+//! A person at a terminal chooses by number. A script gets the list with a command for each run, unless there is
+//! exactly one candidate.
 
 use std::io::{self, IsTerminal};
 
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches};
 use ringkeeper_history::answers::{Accident, LastAccident, Selection};
 use ringkeeper_history::moment::utc;
-use ringkeeper_history::undo::reset_command;
+use ringkeeper_history::undo::{quoted, reset_command};
 use ringkeeper_wire::base::Zxid;
 use serde_json::json;
 
 use super::list::users;
+use super::source::Place;
 use crate::error::Outcome;
 use crate::shell::context::{Shell, ask_unless_cancelled};
 use crate::shell::failure::Kind;
 use crate::shell::output::{Format, note};
 use crate::shell::text::{ago, plural};
 
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 pub(super) enum Choice {
-    /// The accident that the server has proposed.
-    Proposed,
-    /// The changes of one session in a range of zxids. If there is a path, only those at or below it.
-    Changes(Selection, Option<String>),
+    /// The only candidate, if there is one.
+    Only,
+    /// The changes of one session in a range of zxids.
+    Changes(Selection),
     /// The whole subtree, as it was after this transaction.
     Subtree(Zxid),
 }
 
-fn can_ask(shell: &Shell) -> bool {
-    !shell.flags.yes && shell.out().format != Format::Json && io::stdin().is_terminal()
-}
+/// The connection options on this command line, each with a space before it. No option takes a secret as its value.
+#[derive(Clone, Debug)]
+pub(super) struct GivenConnection(String);
 
-/// Whether a person reads the output, and can answer.
-pub(super) fn has_person(shell: &Shell) -> bool {
-    can_ask(shell) && io::stderr().is_terminal()
-}
-
-/// Prints the list, unless there is nothing else to choose, and prompts for a number. Fails if the server has left the
-/// choice to a command that is not interactive, or if the user chooses nothing.
-pub(super) fn pick(shell: &Shell, found: &LastAccident, path: &str) -> Outcome<Choice> {
-    let recent = found.recent.as_ref().map_or(&[][..], |it| &it.entries);
-    if found.choices.is_empty() && recent.iter().all(|it| it.selection.is_none()) {
-        return Ok(Choice::Proposed);
+impl FromArgMatches for GivenConnection {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let place = Place::augment_args(Command::new("undo"));
+        let with_value = place.get_arguments().filter(|it| it.get_action().takes_values());
+        let options = with_value.filter_map(|it| Some((it.get_id().as_str(), it.get_long()?)));
+        let given = options.chain([("profile", "profile")]).filter_map(|(id, name)| {
+            let value = matches.try_get_raw(id).ok()??.next_back()?.to_string_lossy();
+            (matches.value_source(id) == Some(ValueSource::CommandLine))
+                .then(|| format!(" --{name} {}", quoted(&value)))
+        });
+        Ok(GivenConnection(given.collect()))
     }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|new| *self = new)
+    }
+}
+
+impl Args for GivenConnection {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
+/// Writes commands that run as printed: they reach the same ensemble, and have the options that the user gave.
+pub(super) struct Commands {
+    /// Each of these strings is empty, or has options with a space before each.
+    pub connection: String,
+    overwrite: String,
+    flags: String,
+}
+
+impl Commands {
+    pub fn new(
+        connection: &GivenConnection,
+        overwrite: Option<&Option<String>>,
+        only_missing: bool,
+        yes: bool,
+    ) -> Self {
+        let overwrite = match overwrite {
+            Some(Some(path)) => format!(" --overwrite={}", quoted(path)),
+            Some(None) => " --overwrite".to_owned(),
+            None => String::new(),
+        };
+        let flags = only_missing.then_some(" --only-missing").into_iter().chain(yes.then_some(" --yes")).collect();
+        Commands { connection: connection.0.clone(), overwrite, flags }
+    }
+
+    pub fn undo(&self, selection: Selection, path: &str) -> String {
+        format!("{}{}{}{}", selection.command(path), self.overwrite, self.connection, self.flags)
+    }
+
+    fn reset(&self, path: &str, zxid: Zxid) -> String {
+        format!("{}{}{}", reset_command(path, zxid), self.connection, self.flags)
+    }
+}
+
+/// Prints the list, unless there is nothing to choose, and prompts for a number. Fails if a command that is not
+/// interactive has to choose, or if the user chooses nothing. `is_narrowed`: the user has named a session or a kind.
+pub(super) fn pick(
+    shell: &Shell,
+    found: &LastAccident,
+    path: &str,
+    is_narrowed: bool,
+    commands: &Commands,
+) -> Outcome<Choice> {
+    let is_json = shell.out().format == Format::Json;
+    let can_ask = !shell.flags.yes && !is_json && io::stdin().is_terminal();
+    // A person may also mean creations that are no candidates.
+    let offers_creations = can_ask && io::stderr().is_terminal() && !is_narrowed && !found.creations.is_empty();
+    if found.choices.is_empty() && (!offers_creations || shell.flags.dry_run && found.accident.is_some()) {
+        return Ok(Choice::Only);
+    }
+    note(&format!("The changes at or below {path}, newest first:"));
     let mut choices = Vec::new();
-    if let Some(proposed) = &found.accident {
-        note(&format!("The most likely accident at or below {path}:"));
-        choices.push(Choice::Proposed);
-        show_entry(shell, proposed, Some(1));
-    } else if found.choices.is_empty() {
-        note(&format!("No change at or below {path} looks like an accident."));
-    } else {
-        note(&format!("The history does not show which change at or below {path} was the accident:"));
-        choices = show_runs(shell, found, path)?;
+    let creations = found.creations.iter().filter(|_| can_ask);
+    for run in found.accident.iter().chain(&found.choices).chain(creations) {
+        choices.push(Choice::Changes(run.selection));
+        let (last, top) = (&run.last, shell.options.client_path(&run.top));
+        let command = commands.undo(run.selection, top);
+        match is_json {
+            true => shell.out().json(&json!({
+                "choice": choices.len(), "time": last.time.0, "session": last.session.to_string(), "writer": last.writer,
+                "op": last.op, "path": top, "changes": run.changes, "command": command, "is_undone": run.is_undone,
+                "session_command": run.whole_session.map(|it| commands.undo(it.selection, path)),
+                "subtree_command": commands.reset(path, run.selection.after),
+            }))?,
+            false => show_run(run, top, choices.len(), &command),
+        }
     }
-    if !recent.is_empty() {
-        note(if choices.is_empty() { "Recent changes:" } else { "Other recent changes:" });
+    if found.is_partial == Some(true) {
+        note(
+            "There may be more changes: the list is full, ACLs hide some, or the history lacks some. To see others, name a deeper path, --op or --session.",
+        );
     }
-    for entry in recent {
-        choices.extend(entry.selection.map(|it| Choice::Changes(it, Some(entry.top.clone()))));
-        show_entry(shell, entry, entry.selection.map(|_| choices.len()));
-    }
-    if found.recent.as_ref().is_some_and(|it| it.is_partial) {
-        note("Some recent changes are not shown. Name a deeper path, or run `ringkeeper history -r`.");
-    }
-    show_others(found, path, &mut choices);
-    if !can_ask(shell) {
+    show_others(found, path, commands, &mut choices);
+    if !can_ask {
         return Err(Kind::Other
             .because("nothing was changed")
             .hint("run the command of the change that you mean")
             .with_code("RK8024"));
     }
-    // A dry run prompts only if the server has left the choice to the user (`choices`).
-    if shell.flags.dry_run && found.choices.is_empty() {
-        return Ok(Choice::Proposed);
-    }
     prompt(&choices, found.accident.is_some())
 }
 
+/// `has_default`: the first choice is the only candidate.
 fn prompt(choices: &[Choice], has_default: bool) -> Outcome<Choice> {
     let question =
         format!("Undo which? [1-{}, or Enter for {}] ", choices.len(), if has_default { "1" } else { "none" });
@@ -89,58 +155,27 @@ fn prompt(choices: &[Choice], has_default: bool) -> Outcome<Choice> {
             Some(answer) => answer.parse::<usize>().ok().and_then(|number| number.checked_sub(1)),
         };
         if let Some(choice) = index.and_then(|it| choices.get(it)) {
-            return Ok(choice.clone());
+            return Ok(*choice);
         }
     }
 }
 
-/// Prints one entry of the list, with a number if the user can choose it. An entry for routine work gets only one line.
-fn show_entry(shell: &Shell, entry: &Accident, number: Option<usize>) {
-    let (last, top) = (&entry.last, shell.options.client_path(&entry.top));
-    let number = number.map_or("  -".to_owned(), |number| format!("{number:>2}."));
-    let what = format!("{number} {} at or below {top}, {}", entry.deed(), ago(last.time));
-    if entry.is_routine {
-        return note(&format!("{what}, by session {} (routine)", last.session));
-    }
+fn show_run(run: &Accident, top: &str, number: usize, command: &str) {
+    let (last, undone) = (&run.last, if run.is_undone { " (already undone)" } else { "" });
     let address = last.writer.as_ref().and_then(|it| it.address.as_deref()).unwrap_or("an unknown address");
-    note(&format!("{what} ({}){}", utc(last.time), if entry.is_undone { " (already undone)" } else { "" }));
+    note(&format!(
+        "{number:>2}. {} at or below {top}, {} ({}){undone}",
+        run.group().deed(),
+        ago(last.time),
+        utc(last.time)
+    ));
     note(&format!("    by session {} from {address}; user: {}", last.session, users(last)));
-    entry.selection.iter().for_each(|it| note(&format!("    {}", it.command(top))));
-}
-
-/// Prints each run with its number, and with the command that would undo it. A run's `top` is the deepest path that
-/// contains all of its changes.
-fn show_runs(shell: &Shell, found: &LastAccident, path: &str) -> Outcome<Vec<Choice>> {
-    let mut choices = Vec::new();
-    for run in &found.choices {
-        let Some(group) = run.group() else { continue };
-        choices.push(Choice::Changes(group.selection, None));
-        let number = choices.len();
-        let (last, top) = (&run.last, shell.options.client_path(&run.top));
-        let command = group.selection.command(top);
-        if shell.out().format == Format::Json {
-            shell.out().json(&json!({
-                "choice": number, "time": last.time.0, "session": last.session.to_string(), "writer": last.writer,
-                "op": last.op, "path": top, "changes": run.changes, "command": command, "is_undone": run.is_undone,
-                "session_command": run.session_choice().map(|it| it.selection.command(path)),
-                "subtree_command": reset_command(path, group.selection.after),
-            }))?;
-            continue;
-        }
-        show_entry(shell, run, Some(number));
-    }
-    if let Some(unlisted @ 1..) = found.unlisted {
-        note(&format!("Not shown: {}. Name a deeper path, --op or --session.", plural(unlisted, "other run")));
-    }
-    if !found.known.gaps.is_empty() {
-        note("This member's history has a gap, so a change may be missing from the list.");
-    }
-    Ok(choices)
+    note(&format!("    {command}"));
 }
 
 /// Adds two broader kinds of choices: all changes of one session, and a reset of the whole subtree. They help if the
 /// mistake consists of several runs.
-fn show_others(found: &LastAccident, path: &str, choices: &mut Vec<Choice>) {
+fn show_others(found: &LastAccident, path: &str, commands: &Commands, choices: &mut Vec<Choice>) {
     let mut offer = |choice, what: String, command: String| {
         choices.push(choice);
         note(&format!("{:>2}. {what}\n    {command}", choices.len()));
@@ -148,14 +183,14 @@ fn show_others(found: &LastAccident, path: &str, choices: &mut Vec<Choice>) {
     for group in found.session_choices() {
         let (session, count) = (group.selection.session, plural(group.changes, "change"));
         let what = format!("everything that session {session} did in that span ({count})");
-        offer(Choice::Changes(group.selection, None), what, group.selection.command(path));
+        offer(Choice::Changes(group.selection), what, commands.undo(group.selection, path));
     }
-    if let Some((zxid, time)) = found.subtree_choice() {
+    if let Some((zxid, time)) = found.before.filter(|_| found.choices.len() > 1) {
         let what = format!(
             "the whole subtree as it was just before {}; this also undoes other clients' later work",
             utc(time)
         );
-        offer(Choice::Subtree(zxid), what, reset_command(path, zxid));
+        offer(Choice::Subtree(zxid), what, commands.reset(path, zxid));
         note("    For another moment, give --to a time, or the --since value of a change above.");
     }
 }

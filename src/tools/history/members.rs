@@ -6,18 +6,18 @@
 //! Every answer has a field `known`. It holds the oldest state in that member's history (`from`), the `gaps`, and
 //! warnings for the user (`caveats`).
 //!
-//! If several accidents are plausible, a member returns them as `choices`.
+//! If an undo has several candidates, a member returns them as `choices`.
 
 use std::cell::OnceCell;
 use std::rc::Rc;
 
 use ringkeeper_client::codes::{Code, Coded};
 use ringkeeper_client::{Client, Options};
-use ringkeeper_history::answers::{Accident, Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
+use ringkeeper_history::answers::{Changes, Known, LastAccident, Op, Past, Reversals, Selection, Stretch};
 use ringkeeper_history::caveats::{Caveat, CaveatCode};
 use ringkeeper_history::moment::Moment;
 use ringkeeper_history::records::Record;
-use ringkeeper_history::{AccidentQuery, Query};
+use ringkeeper_history::{AccidentQuery, LIMIT_MAX, Query};
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::Zxid;
 use serde::de::DeserializeOwned;
@@ -28,6 +28,9 @@ use crate::admin::{AdminAddress, AdminPorts, Identity, check_same_ensemble};
 use crate::error::{CommandError, Outcome};
 use crate::shell::context::Shell;
 use crate::shell::failure::Kind;
+
+/// The most changes that are fetched to list the candidates of a member that runs release 0.7.0.
+const LISTED_CHANGES_MAX: usize = 100_000;
 
 pub(crate) struct Members {
     options: Options,
@@ -160,25 +163,27 @@ impl Members {
 
     /// Returns the newest changes that match `filter`. It stops once it has `wanted` changes, but may return more.
     pub fn changes(&self, filter: &Query, wanted: usize) -> Outcome<Changes> {
-        let ask = |admin: &AdminAddress| {
-            all_pages(filter, wanted, |filter| {
-                let query = [
-                    ("path", Some(filter.path.clone())),
-                    ("subtree", text(filter.is_subtree.then_some(true))),
-                    ("session", text(filter.session)),
-                    ("since", text(filter.since)),
-                    ("until", text(filter.until)),
-                    ("before", text(filter.before)),
-                    ("limit", text(Some(filter.limit))),
-                ];
-                self.get(admin, "/api/history", &query, &mut drop)
-            })
-        };
+        let ask = |admin: &AdminAddress| self.changes_at(admin, filter, wanted);
         // The caveat `Beginning` means that this member's history starts too late. Another may reach further back.
         let is_complete = |it: &Changes| {
             it.known.gaps.is_empty() && it.known.caveats.iter().all(|caveat| caveat.code != CaveatCode::Beginning)
         };
         self.ask_until_complete(ask, is_complete, merge_changes)
+    }
+
+    fn changes_at(&self, admin: &AdminAddress, filter: &Query, wanted: usize) -> Answer<Changes> {
+        all_pages(filter, wanted, |filter| {
+            let query = [
+                ("path", Some(filter.path.clone())),
+                ("subtree", text(filter.is_subtree.then_some(true))),
+                ("session", text(filter.session)),
+                ("since", text(filter.since)),
+                ("until", text(filter.until)),
+                ("before", text(filter.before)),
+                ("limit", text(Some(filter.limit))),
+            ];
+            self.get(admin, "/api/history", &query, &mut drop)
+        })
     }
 
     /// Fetches the values and ACLs that the selected changes have overwritten or deleted.
@@ -209,83 +214,62 @@ impl Members {
         })
     }
 
-    /// Finds the accident, or a list of choices. If the result has neither, there certainly is nothing to undo.
-    /// Fails if the accident may lie, even partly, in a range that no member knows.
-    pub(super) fn last_accident(&self, asked: &AccidentQuery) -> Outcome<LastAccident> {
-        struct Found {
-            answer: LastAccident,
-            /// The zxid ranges that none of the members asked so far knows.
-            uncovered: Vec<Stretch>,
-        }
-        fn newest(found: &LastAccident) -> Option<&Accident> {
-            found.accident.as_ref().or(found.choices.first())
-        }
+    /// Asks one member for the selected changes, or for the candidates.
+    fn accident_at(&self, admin: &AdminAddress, asked: &AccidentQuery) -> Answer<LastAccident> {
         let query = [
             ("path", text(Some(&asked.path))),
-            ("deletions", text(Some(asked.op == Some(Op::Delete)))),
             ("session", text(asked.session)),
             ("op", text(asked.op.map(Op::name))),
             ("since", text(asked.since)),
             ("until", text(asked.until)),
-            ("recent", text(asked.lists_recent.then_some(true))),
         ];
-        let ask = |admin: &AdminAddress| {
-            let found: LastAccident = self.get(admin, "/api/accident", &query, &mut drop)?;
-            // With `--since`, a member answers only if it knows the whole range.
-            let uncovered = if asked.since.is_some() { Vec::new() } else { uncovered_ranges(&found.known) };
-            Ok(Found { answer: found, uncovered })
-        };
-        // An accident is certain if no gap directly precedes it (it could have begun earlier), and no gap follows it
-        // (there could be a newer one). "No accident" is certain only if nothing is unknown.
-        let is_certain = |Found { answer, uncovered }: &Found| match newest(answer) {
-            Some(it) => !it.follows_gap && uncovered.iter().all(|gap| gap.through < it.last.zxid),
-            None => uncovered.is_empty(),
-        };
-        let merge = |one: Found, other: Found| {
-            // Prefer the newest accident, then more choices, then a known start, then a newer release.
-            let rank = |found: &LastAccident| {
-                newest(found).map(|it| (it.last.zxid, found.choices.len(), !it.follows_gap, it.selection.is_some()))
-            };
-            let uncovered = Stretch::common(&one.uncovered, &other.uncovered);
-            Found { answer: std::cmp::max_by_key(other.answer, one.answer, rank), uncovered }
-        };
-        // `selection` names the accident's session and zxid range, which an exact undo needs. Release 0.3.0 does not
-        // send it, so keep looking for a member of a later release.
-        let found = self.ask_until_complete(
-            ask,
-            |it| is_certain(it) && newest(&it.answer).is_none_or(|it| it.selection.is_some()),
-            merge,
+        let found: LastAccident = self.get(admin, "/api/accident", &query, &mut drop)?;
+        if found.is_partial.is_some() || asked.since.is_some() {
+            return Ok(found);
+        }
+        // A member of release 0.7.0 leaves out the runs that it takes for intended. Add them from its list of changes.
+        let (path, session) = (asked.path.clone(), asked.session);
+        let all = Query { path, is_subtree: true, session, since: None, until: None, before: None, limit: LIMIT_MAX };
+        let listed = LastAccident::of_changes(self.changes_at(admin, &all, LISTED_CHANGES_MAX)?, asked);
+        let mut found = found.merge(listed.clone(), asked);
+        found.known.gaps.extend(listed.known.gaps);
+        Ok(found)
+    }
+
+    /// Finds the accident, or a list of choices. If the result has neither, there certainly is no candidate.
+    /// A single candidate becomes a choice if a range that no member knows may hide another one, or a part of this one.
+    pub(super) fn last_accident(&self, asked: &AccidentQuery) -> Outcome<LastAccident> {
+        if asked.since.is_some() {
+            // A member answers only if it knows the whole range.
+            return self.ask_until_complete(|admin| self.accident_at(admin, asked), |_| true, |one, _| one);
+        }
+        // `uncovered` has the zxid ranges that none of the members asked so far knows.
+        let (found, uncovered) = self.ask_until_complete(
+            |admin| self.accident_at(admin, asked).map(|found| (found.clone(), uncovered_ranges(&found.known))),
+            // A member whose history begins later than another's may know only one of several candidates.
+            |(found, uncovered)| uncovered.is_empty() || found.choices.len() > 1 && found.known.gaps.is_empty(),
+            |(one, one_lacks), (other, other_lacks)| {
+                (one.merge(other, asked), Stretch::common(&one_lacks, &other_lacks))
+            },
         )?;
-        let path = self.options.client_path(&asked.path);
-        let why = match (&found.answer.accident, &found.uncovered, &found.answer.known.caveats) {
-            _ if !found.answer.choices.is_empty() => return Ok(found.answer),
-            (Some(it), ..) if !is_certain(&found) => {
-                let command = it.selection.map(|set| set.command(self.options.client_path(&it.top)));
-                let advice = command.map(|it| format!("to undo that one, run `{it}`; ")).unwrap_or_default();
-                format!(
-                    "the history has a gap, so the last accident at {path} may not be the change that starts at zxid {}; {advice}",
-                    it.first
-                )
-            }
-            (None, uncovered, caveats) if !uncovered.is_empty() || !caveats.is_empty() => {
-                let gaps = uncovered.iter().map(|Stretch { after, through }| match *after {
-                    Zxid::ZERO => {
-                        format!("the changes up to zxid {through} are not known, since the history begins there; ")
-                    }
-                    _ => format!(
-                        "the changes after zxid {after} up to {through} are not known, since the history has a gap; "
-                    ),
-                });
-                let all = String::from_iter(
-                    gaps.chain(caveats.iter().map(|it| format!("{}; ", it.text.trim_end_matches('.')))),
-                );
-                format!(
-                    "no accident at {path} was found, but {all}another member (--admin) or a backup may know more; "
-                )
-            }
-            _ => return Ok(found.answer),
-        };
-        Err(unreadable(why + "nothing was changed"))
+        let has_gap = uncovered.iter().any(|it| it.after > Zxid::ZERO);
+        if found.accident.is_some() || !found.choices.is_empty() {
+            let is_partial = has_gap || found.accident.as_ref().is_some_and(|it| it.follows_gap);
+            return Ok(if is_partial { found.into_partial() } else { found });
+        }
+        let gaps = uncovered.iter().map(|Stretch { after, through }| match *after {
+            Zxid::ZERO => format!("the changes up to zxid {through} are not known, since the history begins there; "),
+            _ => format!("the changes after zxid {after} up to {through} are not known, since the history has a gap; "),
+        });
+        let caveats = found.known.caveats.iter().map(|it| format!("{}; ", it.text.trim_end_matches('.')));
+        match String::from_iter(gaps.chain(caveats)) {
+            unknown if unknown.is_empty() => Ok(found),
+            unknown => Err(unreadable(format!(
+                "no accident at {} was found, but {unknown}another member (--admin) or a backup may know more; \
+                 nothing was changed",
+                self.options.client_path(&asked.path)
+            ))),
+        }
     }
 }
 

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use ringkeeper_history::answers::{Accident, Leftovers, Op, Reversals, Selection};
+use ringkeeper_history::answers::{Accident, Reversals, Selection};
 use ringkeeper_history::moment::{Moment, utc};
-use ringkeeper_history::undo::{Difference, Fate, Force, Node, Plan, Reversal, reverse, sequence, upwards};
+use ringkeeper_history::undo::{Difference, Fate, Force, Node, Plan, Reversal, reverse, upwards};
 use ringkeeper_wire::base::Zxid;
 
 use super::apply::{self, Conflicts};
+use super::choice::Commands;
 use super::members::Members;
 use super::preview;
 use super::restore::{CurrentSubtree, Target, check_all_restored};
@@ -34,12 +35,17 @@ pub(super) struct Undo<'a> {
     force: Force,
     /// The values and ACLs that the accident has destroyed. Its `zxid` is the last one before the accident.
     old_values: Reversals,
-    /// The operator gave `--session`, so other sessions' deletions do not count as a failure.
-    pub has_session_flag: bool,
+    commands: &'a Commands,
 }
 
 impl<'a> Undo<'a> {
-    pub fn read(members: &Members, mut target: Target<'a>, selection: Selection, force: Force) -> Outcome<Undo<'a>> {
+    pub fn read(
+        members: &Members,
+        mut target: Target<'a>,
+        selection: Selection,
+        force: Force,
+        commands: &'a Commands,
+    ) -> Outcome<Undo<'a>> {
         let mut old_values = with_progress(READING, || members.reversals(&target.path, selection))?;
         note(&format!(
             "Back to {} ({}), in {}:",
@@ -60,7 +66,7 @@ impl<'a> Undo<'a> {
             };
             old_values.reversals.splice(..0, then.into_iter().map(Reversal::from));
         }
-        Ok(Undo { target, selection, force, old_values, has_session_flag: false })
+        Ok(Undo { target, selection, force, old_values, commands })
     }
 
     /// The deleted or recreated ancestors of the target path, which [`Undo::read`] has put first in the list.
@@ -79,26 +85,8 @@ impl<'a> Undo<'a> {
         Ok((plan, missing_parents))
     }
 
-    /// Runs the undo. Then lists the `leftovers`, which are other changes at or below `path` that were not undone.
-    pub fn run(mut self, accident: &Accident, leftovers: Option<&Leftovers>, path: &str) -> Outcome {
-        let options = &self.target.shell.options;
-        let has_value =
-            |it: &Reversal| it.fate != Fate::Parent && !it.znode.is_ephemeral() && it.znode.stat.data_length > 0;
-        let only_empty_znodes = accident.op() == Some(Op::Delete) && !self.old_values.reversals.iter().any(has_value);
-        let done = self.preview_and_write(accident)?;
-        let Some(leftovers) = leftovers else { return check_all_restored(&done) };
-        let shown = |path: &str| options.client_path(path).to_owned();
-        leftovers.remarks(&shown(path), &shown).iter().for_each(|it| note(it));
-        check_all_restored(&done)?;
-        // If the undone deletion removed only empty znodes, and other deleted znodes are still missing, the member
-        // probably chose the wrong deletion. Fail, so that the user notices. Deletions of sequential znodes do not
-        // count. The member cannot always detect this case itself, because its search does not see old values.
-        let is_loss = |it: &Accident| it.op() == Some(Op::Delete) && sequence(&it.last.path).is_none();
-        if only_empty_znodes && !self.has_session_flag && leftovers.groups.iter().any(is_loss) {
-            let why = "the chosen deletion removed only empty znodes, and others are still missing";
-            return Err(Kind::Other.because(why).with_code("RK8023"));
-        }
-        Ok(())
+    pub fn run(mut self, accident: &Accident) -> Outcome {
+        check_all_restored(&self.preview_and_write(accident)?)
     }
 
     /// Returns what was written, or would be in a dry run.
@@ -131,7 +119,7 @@ impl<'a> Undo<'a> {
         if !shell.flags.yes && !plan.differences.iter().all(|it| matches!(it, Difference::Create(_))) {
             plan = self.plan()?.0;
         }
-        let retry_command = self.selection.command(shell.options.client_path(&self.target.path));
+        let retry_command = self.commands.undo(self.selection, shell.options.client_path(&self.target.path));
         let done =
             self.write(plan, &mut reported).inspect_err(|_| note(&format!("To repeat this undo: {retry_command}")))?;
         note(&format!("Done: {}.", done.summary()));
@@ -173,7 +161,11 @@ impl<'a> Undo<'a> {
             let shown = self.target.shell.options.client_path(path);
             let command = self.old_values.of(path).and_then(|it| self.selection.overwrite(it, *why, shown));
             if let Some(command) = command.filter(|_| reported.insert(path.clone())) {
-                note(&format!("Left out: {shown}: {}. To overwrite it: {command}", why.text()));
+                note(&format!(
+                    "Left out: {shown}: {}. To overwrite it: {command}{}",
+                    why.text(),
+                    self.commands.connection
+                ));
             }
         }
     }

@@ -75,10 +75,10 @@ export function Undo({ change, span, isWritable, onClose }) {
     <//>`;
 }
 
-/** @typedef {{ last: Change, path: string, deed: string, command?: string, is_undone: boolean, is_routine: boolean, selection?: { op?: string, after: string, through: string } }} Run */
+/** @typedef {{ last: Change, path: string, deed: string, command: string, is_undone: boolean, selection: { op?: string, after: string, through: string } }} Run */
 
 /**
- * Lists the runs that may be the accident, and opens the undo of the one that the user picks.
+ * Lists the runs of changes, and opens the undo of the one that the user picks.
  * @param {{ path: string, isWritable: boolean, onClose: () => void }} props
  */
 export function Pick({ path, isWritable, onClose }) {
@@ -89,28 +89,24 @@ export function Pick({ path, isWritable, onClose }) {
     const span = { ...(op && { op: run.last.op }), since: after, until: through };
     return html`<${Undo} change=${{ ...run.last, path: run.path }} span=${span} isWritable=${isWritable} onClose=${onClose} />`;
   }
-  /** @param {Run} it @param {boolean} isProposed */
-  const entry = (it, isProposed) => html`
+  /** @param {Run} it */
+  const entry = it => html`
       <li>
         <p>${date(it.last.time)}: <strong>${it.deed}</strong> at or below <span class="mono">${plain(it.path)}</span>
-          ${it.is_undone && html` <${Badge} tone="calm">already undone<//>`}
-          ${it.is_routine && html` <${Badge} tone="calm">routine<//>`}
-          ${isProposed && html` <${Badge} tone="good">best guess<//>`}</p>
+          ${it.is_undone && html` <${Badge} tone="calm">already undone<//>`}</p>
         <div>By <${Who} change=${it.last} /></div>
-        ${it.command && html`
-          ${!it.is_routine && html`<p><code>${plain(it.command)}</code></p>`}
-          <p><button type="button" onClick=${() => setRun(it)}>Preview</button></p>`}
+        <p><code>${plain(it.command)}</code></p>
+        <p><button type="button" onClick=${() => setRun(it)}>Preview</button></p>
       </li>`;
   /**
-   * @param {{ choices: Run[], unlisted: number, has_proposal: boolean, recent: Run[], is_recent_partial: boolean,
-   *   sessions: { session: string, command: string }[], subtree?: { time: number, command: string }, leftovers: string[] }} answer
+   * @param {{ choices: Run[], is_partial: boolean, creations: Run[],
+   *   sessions: { session: string, command: string }[], subtree?: { time: number, command: string } }} answer
    */
-  const list = ({ choices, unlisted, has_proposal, recent, is_recent_partial, sessions, subtree, leftovers }) => html`
-    ${choices.length + recent.length === 0 && html`<p>This member knows no change here.</p>`}
-    <ol>${choices.map(it => entry(it, has_proposal))}</ol>
-    ${recent.length > 0 && html`<h3>Other recent changes</h3><ul>${recent.map(it => entry(it, false))}</ul>`}
-    ${(unlisted > 0 || is_recent_partial) && html`<p>Some changes are not shown. Open the history of a deeper path.</p>`}
-    ${leftovers.map(it => html`<${Notice} tone="note">${plain(it)}<//>`)}
+  const list = ({ choices, is_partial, creations, sessions, subtree }) => html`
+    ${choices.length + creations.length === 0 && html`<p>This member knows no change here.</p>`}
+    <ol>${choices.map(entry)}</ol>
+    ${is_partial && html`<p>Some changes are not shown. Open the history of a deeper path.</p>`}
+    ${creations.length > 0 && html`<h3>Earlier creations</h3><ul>${creations.map(entry)}</ul>`}
     ${sessions.map(it => html`<p>To undo everything that session ${it.session} did in that span: <code>${plain(it.command)}</code></p>`)}
     ${subtree && html`<p>To reset the whole subtree to just before ${date(subtree.time)}: <code>${plain(subtree.command)}</code></p>`}`;
   return html`<${Dialog} title="Which change was the accident?" kind="wider" onClose=${onClose}><${Asked} for=${found}>${list}<//><//>`;

@@ -2,7 +2,7 @@
 //! Each passes if following the command's output restores the state before the accident (`due`).
 
 use super::*;
-use crate::answers::{Accident, LastAccident};
+use crate::answers::LastAccident;
 
 type State = BTreeMap<String, Content>;
 
@@ -14,43 +14,27 @@ fn before_the_accident(seed: u64) -> (Story, Vec<String>, State, Zxid) {
     (s, parents, state, zxid)
 }
 
-fn ask(s: &Story, op: Option<Op>) -> LastAccident {
-    s.server.source().last_accident(&AccidentQuery { op, ..at("/app") }, None).unwrap()
-}
-
 fn take_back(s: &mut Story, selection: Selection) {
     s.carry_out(&inverse(&s.server.source(), "/app", selection, &Force::Normal));
 }
 
 /// Acts as an operator who knows that the accident began after `began`, and uses only what the command shows.
 fn recover(mut s: Story, seed: u64, due: &State, began: Zxid, is_one_session: bool) -> Result<Ending, String> {
-    let (mut found, mut ending) = (ask(&s, None), Ending::Asked);
-    if found.accident.is_none() && found.choices.is_empty() {
-        (found, ending) = (ask(&s, Some(Op::Create)), Ending::Stopped);
-    }
+    let found: LastAccident = s.server.source().last_accident(&at("/app"), None).unwrap();
     let wrong = |s: &Story, why: &str| Err(format!("seed {seed}: {why}\n{}\n{found:?}", s.log.join("\n")));
-    if let Some(chosen) = &found.accident {
-        let damaged = s.living.clone();
-        take_back(&mut s, chosen.selection.unwrap());
-        if chosen.first <= began && s.living != damaged {
-            return wrong(&s, "an intended change was undone");
-        }
-        ending = if s.living == *due { Ending::Right } else { Ending::Completed };
-        let left = found.leftovers.iter().flat_map(|it| &it.groups);
-        for group in left.filter(|it| it.last.zxid > began && it.last.session != APPLICATION) {
-            take_back(&mut s, group.selection.unwrap());
-        }
-    } else if is_one_session {
-        let sessions = found.session_choices().into_iter();
-        let mut offered = sessions.chain(found.choices.iter().filter_map(Accident::group)).map(|it| it.selection);
-        let Some(answer) = offered.find(|it| it.session == CULPRIT && it.through > began) else {
-            return wrong(&s, "the question lacks the session");
+    if found.accident.as_ref().is_some_and(|only| only.first <= began) {
+        return wrong(&s, "an intended change is the only candidate");
+    }
+    let ending = if found.accident.is_some() { Ending::Right } else { Ending::Asked };
+    if is_one_session {
+        let mut offered = found.session_choices().into_iter().chain(found.runs().map(Accident::group));
+        let Some(answer) = offered.find(|it| it.selection.session == CULPRIT && it.selection.through > began) else {
+            return wrong(&s, "the list lacks the session");
         };
-        take_back(&mut s, answer);
+        take_back(&mut s, answer.selection);
     } else {
-        let others = found.choices.iter().map(|it| it.selection.unwrap().after);
-        if !others.chain(found.subtree_choice().map(|it| it.0)).any(|it| it == began) {
-            return wrong(&s, "the question lacks the moment");
+        if found.before.map(|it| it.0) != Some(began) && found.runs().all(|it| it.selection.after != began) {
+            return wrong(&s, "the list lacks the moment");
         }
         let source = s.server.source();
         s.carry_out(&undo::plan(&state(&source, "/app", began), &state(&source, "/app", source.through)));
