@@ -362,6 +362,8 @@ fn by_commands(stats: &Value, configuration: &Value) -> (Product, Facts) {
         role: role.map(str::to_owned),
         zxid: stats["server_stats"]["last_processed_zxid"].as_i64().unwrap_or_default(),
         znodes: stats["node_count"].as_u64().unwrap_or_default() as usize,
+        // These commands do not report the clock, but `--rotate` orders its files by this time.
+        time: ringkeeper_sys::clock::now().wall.0,
         commands: "/commands".to_owned(),
         ..Facts::default()
     };
