@@ -54,8 +54,8 @@ pub(super) fn read(path: &Path, rules: TreeRules, progress: &mut Progress) -> Re
 /// zxid. Paths and data longer than `field_bytes_max` are refused. `report_progress` gets a line of progress every two
 /// seconds.
 ///
-/// Also returns which ensemble the backup came from. If `rules` has a server's limits, reading fails as soon as the tree
-/// needs more memory than they allow.
+/// Also returns which ensemble the backup came from. If `rules` has a server's limits, reading fails as soon as the
+/// tree needs more memory than they allow.
 pub fn read_backup_within(
     source: impl Read,
     rules: Rules,

@@ -62,8 +62,8 @@ impl Stamps {
     }
 }
 
-/// Visits every znode, with little memory, and checks every checksum. Returns the backup's zxid and its ensemble. `name`
-/// is for errors.
+/// Visits every znode, with little memory, and checks every checksum. Returns the backup's zxid and its ensemble.
+/// `name` is for errors.
 pub fn scan(
     source: impl Read,
     name: &Path,

@@ -23,7 +23,8 @@ def lost(ensemble, tmp_path):
             holder = three[2].connect()
             holder.create("/lock", flags=1)
             last = holder.create("/paid", b"yes")[1].czxid
-            wait_for("the backup has the write", lambda: "\t/paid\t" in desk.run("history", "/paid", "--data-dir", tmp_path / "followed", code=None), 60)
+            history = ["history", "/paid", "--data-dir", tmp_path / "followed"]
+            wait_for("the backup has the write", lambda: "\t/paid\t" in desk.run(*history, code=None), 60)
         finally:
             follower.kill()
     desk.run("backup", "save", tmp_path / "file", env=SUPER)
@@ -63,10 +64,16 @@ def test_a_newer_backup_is_used_and_the_survivors_files_stay(lost, tmp_path, bac
 def test_an_older_backup_is_not_used_and_a_foreign_one_is_refused(lost, ensemble, tmp_path):
     desk, survivor, _ = lost
     other = Desk(one := ensemble(1, start=False))
-    one.__enter__()
+    with one.__enter__()[1].connect() as client:
+        client.create("/first")
     other.run("backup", "save", tmp_path / "foreign", env=SUPER)
     assert "RK6070" in recover(desk, survivor, "--backup", tmp_path / "foreign", code=1)
     assert "RK7011" in recover(desk, survivor, "--backup", tmp_path / "absent", code=1)
+    # Without an identity, as in Apache's data, the znodes tell the ensembles apart.
+    (identity := survivor.data / "ringkeeper/identity").rename(tmp_path / "identity")
+    assert "no znode in common" in recover(desk, survivor, "--backup", tmp_path / "foreign", code=1)
+    assert "The backup is newer" in recover(desk, survivor, "--backup", tmp_path / "file")
+    (tmp_path / "identity").rename(identity)
     plan = recover(desk, survivor, "--backup", tmp_path / "older")
     assert "is not used" in plan
     recover(desk, survivor, "--backup", tmp_path / "older", "--confirm", plan.split()[-1])

@@ -267,8 +267,8 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Marks the runs that are already undone. Only a run whose last znode a newer run may have changed is compared with
-    /// the current state.
+    /// Marks the runs that are already undone. Only a run whose last znode a newer run may have changed is compared
+    /// with the current state.
     fn mark_undone(&self, runs: &mut [Accident], asker: Option<&dyn Asker>) {
         let may_be_undone = |at: &usize| runs[..*at].iter().any(|newer| is_within(&runs[*at].last.path, &newer.top));
         for at in Vec::from_iter((0..runs.len()).filter(may_be_undone).take(COMPARED_MAX)) {

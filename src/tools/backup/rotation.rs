@@ -34,8 +34,8 @@ pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
     drop(contents);
     let is_earlier = |it: &String| it.len() == name.len() && it.ends_with(&ending) && *it != name;
     let mut earlier = Vec::from_iter(names(dir)?.into_iter().filter(is_earlier).map(|name| dir.join(name)));
-    // After a restore or a recovery, only the newest earlier backup is kept, because it continues the others. This step comes before the new backup
-    // gets its name, so that a run that is killed here is repeated by the next one.
+    // After a restore or a recovery, only the newest earlier backup is kept, because it continues the others. This step
+    // comes before the new backup gets its name, so that a run that is killed here is repeated by the next one.
     while let Some(previous) = earlier.last() {
         let file = File::open(&new).map_err(with_path(&new))?;
         let succession = Succession::of(previous, file).map_err(|why| why.to_string())?;

@@ -21,8 +21,8 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Loads the backup, and fails unless it is from the survivors' ensemble. `identity` is that ensemble's identity, and
-    /// `own` is this survivor's tree.
+    /// Loads the backup, and fails unless it is from the survivors' ensemble. `identity` is that ensemble's identity,
+    /// and `own` is this survivor's tree.
     pub fn load(place: &Path, at: Option<Moment>, identity: Option<&String>, own: &Tree) -> Outcome<Backup> {
         let contents = load_state(place, at, false).or_code("RK7011")?;
         let is_foreign = match identity.zip(contents.ensemble.identity.as_ref()) {
@@ -48,8 +48,8 @@ impl Backup {
     }
 }
 
-/// Apache's data has no ensemble identity. Two trees are then from one ensemble if one creation has put a znode into both.
-/// A survivor without znodes of clients contradicts no backup.
+/// Apache's data has no ensemble identity. Two trees are then from one ensemble if one creation has put a znode into
+/// both. A survivor without znodes of clients contradicts no backup.
 fn may_be_related(survivor: &Tree, backup: &Tree) -> bool {
     let (mut znodes, mut is_empty) = (survivor.image(), true);
     while let Some(node) = znodes.next_znode() {

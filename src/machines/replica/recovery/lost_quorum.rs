@@ -3,8 +3,8 @@
 //!
 //! If the operator gives a backup that is newer than every survivor, the founder starts with the backup's data instead.
 //!
-//! The plan depends only on those disks and that backup, not on their order or on who asks, so every survivor picks the same
-//! founder. The founder is the new ensemble's only member and needs no votes. All others join by snapshot.
+//! The plan depends only on those disks and that backup, not on their order or on who asks, so every survivor picks the
+//! same founder. The founder is the new ensemble's only member and needs no votes. All others join by snapshot.
 //!
 //! The new ensemble starts in an epoch far above every old epoch. That keeps the two ensembles apart:
 //!
