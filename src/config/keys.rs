@@ -444,7 +444,7 @@ pub static KEYS: &[Key] = &[
     key("bitHashCacheSize", Property, "10", Pointless(UNREAD, "ringkeeper has only one way to store watches"), "size of a cache in WatchManagerOptimized"),
 
     // Extended types, unsafe, testing: CF-240 to CF-244.
-    key("extendedTypesEnabled", Property, "true", Honoured(Flag(|d, v| d.config.znode.extended_types_enabled = Some(v))), "enable TTL znodes; if unset, they are refused while a member may run Apache, whose default is false"),
+    key("extendedTypesEnabled", Property, "", Honoured(Flag(|d, v| d.config.znode.extended_types_enabled = Some(v))), "enable TTL znodes; if unset, they are enabled except while a member may run Apache, whose default is false"),
     key("emulate353TTLNodes", Property, "false", NotYet(UNREAD, "TTL znodes use the format of ZooKeeper 3.5.4 and later"), "TTL znodes in the format of ZooKeeper 3.5.3"),
     key("znode.container.checkIntervalMs", Bare, "60000", Honoured(Number(1, I32, |d, v| d.config.znode.container_check_interval_ms = v as u32)), "interval in ms between scans for empty container znodes and expired TTL znodes"),
     key("znode.container.maxPerMinute", Bare, "10000", Honoured(Number(1, I32, |d, v| d.config.znode.container_max_per_minute = v as u32)), "maximum container and TTL znodes deleted per minute"),

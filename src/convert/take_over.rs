@@ -21,7 +21,6 @@ use ringkeeper_machines::replica::BootMedia;
 use ringkeeper_sys::durable;
 use ringkeeper_sys::layout::{self, Contents, EPOCH_FILES, is_same_directory};
 use ringkeeper_wire::base::{Epoch, Zxid};
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::beside::{self, Beside};
 use super::files::{APACHE, GIVEN_BACK, OURS};
@@ -241,9 +240,8 @@ fn exchange_for_blocker(folder: &Path, suffix: &str) -> Result<PathBuf, ConvertE
     let archive = unused_name(folder, suffix)?;
     create_like_parent(&archive)?;
     blocker::place(&archive)?;
-    if renameat_with(CWD, folder, CWD, &archive, RenameFlags::EXCHANGE).is_ok() {
-        let parent = archive.parent().expect("it was joined to one");
-        return durable::sync_directory(parent).map_err(io_error(parent)).map(|()| archive);
+    if durable::try_exchange(folder, &archive).map_err(io_error(folder))? {
+        return Ok(archive);
     }
     // A mount point cannot be exchanged, and neither can a directory on NFS.
     blocker::remove(&archive)?;

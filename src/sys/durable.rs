@@ -121,6 +121,15 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     if parent_dir(from) == parent_dir(to) { Ok(()) } else { sync_directory(parent_dir(from)) }
 }
 
+/// Swaps two entries of one directory atomically. Returns false and changes nothing if the kernel refuses.
+pub fn try_exchange(one: &Path, other: &Path) -> io::Result<bool> {
+    use rustix::fs::{CWD, RenameFlags, renameat_with};
+    match renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE) {
+        Ok(()) => sync_directory(parent_dir(one)).map(|()| true),
+        Err(_) => Ok(false),
+    }
+}
+
 /// Deletes a file, if it exists.
 pub fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
