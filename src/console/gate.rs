@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::body::to_bytes;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
@@ -13,8 +14,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::limits;
+use tokio::time::{Instant, timeout_at};
 
-use super::{Console, forbidden};
+use super::{Console, bad_request, end_session, forbidden};
 use crate::control::{Caller, Control, Failure, origin};
 
 const HEADERS: [(&str, &str); 6] = [
@@ -31,17 +33,27 @@ const HEADERS: [(&str, &str); 6] = [
 ];
 
 pub(super) async fn guard(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
-    let answered = async {
-        let (head, body) = request.into_parts();
+    let deadline = Instant::now() + Duration::from_millis(limits::CONSOLE_REQUEST_MS);
+    let timeout_message = "the console has not finished in time; a change may or may not have been made";
+    let too_late = |_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, timeout_message);
+    let limits_itself = request.uri().path().ends_with(end_session::CONSOLE_PATH);
+    let admitted = async {
+        let (head, mut body) = request.into_parts();
         check_address(&console.control, &head)?;
         check_host(&console, &head).await?;
         check_origin(&head)?;
-        Ok::<_, Failure>(next.run(Request::from_parts(head, body)).await)
+        if limits_itself {
+            // The caller still has only the usual time for sending its request.
+            body =
+                to_bytes(body, limits::HTTP_BODY_BYTES_MAX).await.map_err(|why| bad_request(why.to_string()))?.into();
+        }
+        Ok::<_, Failure>(Request::from_parts(head, body))
     };
-    let timeout_message = "the console has not finished in time; a change may or may not have been made";
-    let answer = tokio::time::timeout(Duration::from_millis(limits::CONSOLE_REQUEST_MS), answered).await;
-    let mut response =
-        answer.map_err(|_| Failure::new(StatusCode::SERVICE_UNAVAILABLE, timeout_message)).into_response();
+    let answer = async {
+        let answered = next.run(timeout_at(deadline, admitted).await.map_err(too_late)??);
+        if limits_itself { Ok(answered.await) } else { timeout_at(deadline, answered).await.map_err(too_late) }
+    };
+    let mut response = answer.await.into_response();
     for (name, value) in HEADERS {
         response.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
     }

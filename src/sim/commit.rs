@@ -69,8 +69,10 @@ pub struct Commits {
     pub local_sessions: bool,
     /// Local sessions whose createSession a leader has proposed. From then on every member may grant them.
     pub upgrading: BTreeSet<i64>,
-    /// The sessions that the operator is ending with `end-session`. They may end before their timeout.
+    /// The sessions that the operator is ending. They may end before their timeout, unless they own ephemeral znodes.
     pub ended_by_operator: BTreeSet<i64>,
+    /// The operator passes `--now` to `end-session` and to a restore, and so does not wait for any client.
+    pub operator_ends_at_once: bool,
     /// The sessions that reuse xids. Each of their writes is identified by a unique value instead.
     pub shared_sessions: BTreeSet<i64>,
     /// The values of the committed writes of `shared_sessions`.
@@ -83,8 +85,8 @@ const SESSION_MOVED: i32 = -118;
 /// A session that has ended without a closeSession request from its client.
 pub struct Expired {
     pub session: i64,
-    /// The timeout in its createSession transaction.
-    pub initial_timeout_ms: i32,
+    /// The operator has ended it, and it could hold no lock or the operator has chosen not to wait.
+    pub may_be_in_use: bool,
 }
 
 impl Commits {
@@ -107,6 +109,7 @@ impl Commits {
             local_sessions: false,
             upgrading: BTreeSet::new(),
             ended_by_operator: BTreeSet::new(),
+            operator_ends_at_once: false,
             shared_sessions: BTreeSet::new(),
             shared_values: BTreeSet::new(),
         }
@@ -135,6 +138,17 @@ impl Commits {
         Ok(expired.pop())
     }
 
+    fn is_holder(&self, session: i64) -> bool {
+        !self.model.ephemerals_at(session, i64::MAX).is_empty()
+    }
+
+    /// The sessions whose clients must have given up their locks if a restore is committed now.
+    pub fn ended_by_restore(&self) -> Vec<Expired> {
+        let sessions = self.model.sessions_at(i64::MAX).map(|(session, _)| session);
+        let holders = sessions.filter(|session| !self.operator_ends_at_once && self.is_holder(*session));
+        holders.map(|session| Expired { session, may_be_in_use: false }).collect()
+    }
+
     /// Checks that a transaction is legitimate.
     ///
     /// The first `match` handles transactions that the server makes without a client's write. Xid 0 marks an expiry or
@@ -145,7 +159,9 @@ impl Commits {
         match txn {
             Txn::CreateSession { .. } => return Ok(()),
             Txn::CloseSession { .. } if xid == 0 => {
-                expired.push(Expired { session, initial_timeout_ms: self.model.session(session).unwrap_or(0) });
+                let may_be_in_use = self.ended_by_operator.contains(&session)
+                    && (self.operator_ends_at_once || !self.is_holder(session));
+                expired.push(Expired { session, may_be_in_use });
                 return Ok(());
             }
             Txn::Error { code: SESSION_EXPIRED }
@@ -158,6 +174,10 @@ impl Commits {
             }
             // The leader logs this transaction when a session moves to another connection.
             Txn::Error { code: SESSION_MOVED } if xid == -1 => return Ok(()),
+            // The leader logs this transaction when it evicts a session for the operator.
+            Txn::Error { code: SESSION_EXPIRED } if xid == -1 && self.ended_by_operator.contains(&session) => {
+                return Ok(());
+            }
             Txn::Delete { path, container: true } => return self.check_reaping(path, header.time.0),
             _ if self.shared_sessions.contains(&session) => return self.check_shared(txn),
             _ => {}

@@ -361,6 +361,15 @@ impl Model {
             }
             Txn::Check { path, .. } => self.existing_node(path).map(drop),
             Txn::Multi(_) => Err("a multi inside a multi".into()),
+            // A reconnection has raised the session's timeout.
+            Txn::CreateSession { timeout_ms } if header.cxid.0 == -1 => {
+                let id = header.session.0;
+                if self.session(id).is_none_or(|stored_ms| stored_ms >= *timeout_ms) {
+                    return Err(violation!([18], "session {id:#x} does not exist, or {timeout_ms} ms is no raise"));
+                }
+                self.sessions.entry(id).or_default().push((zxid, Some(*timeout_ms)));
+                Ok(())
+            }
             Txn::CreateSession { timeout_ms } => {
                 let id = header.session.0;
                 if self.session_ever_existed(id) {

@@ -1,16 +1,52 @@
 //! `ringkeeper end-session`: the super user ends a client's session, through the admin port of any member.
 
-use ringkeeper_sys::outln;
+use std::time::{Duration, Instant};
+
+use ringkeeper_client::{Error, Options, http};
+use ringkeeper_sys::{errln, outln};
 use ringkeeper_wire::base::SessionId;
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::error::{Explain, Outcome};
 use crate::operate::admin_port::AdminPort;
+use crate::operate::with_progress;
+
+/// How often, and at which interval, the command looks for another member after its member has failed.
+const ATTEMPTS_MAX: u32 = 10;
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the end of sessions has to wait for, as a member reports it. A release that does not wait reports nothing.
+#[derive(Clone, Copy, Default, Deserialize)]
+pub struct EndWait {
+    /// How many of the sessions own ephemeral znodes.
+    pub holders: usize,
+    ephemerals: u64,
+    /// The longest timeout of those sessions.
+    timeout_ms: u64,
+    ms_max: u64,
+}
+
+impl EndWait {
+    /// After this time, the member reports a failure.
+    pub fn limit(&self) -> Duration {
+        Duration::from_millis(self.ms_max)
+    }
+
+    pub fn duration_text(&self) -> String {
+        format!("about {} s, and at most {} s", self.timeout_ms.div_ceil(1000), self.ms_max.div_ceil(1000))
+    }
+}
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct EndSessionArgs {
     /// The session id (0x..., or decimal), from `shell who`, the console, or a znode's ephemeralOwner.
     #[arg(value_name = "ID", value_parser = crate::parse_session, allow_negative_numbers = true)]
     session: SessionId,
+
+    /// Do not wait until the client has given up its locks. Safe only if you have stopped it.
+    #[arg(long)]
+    now: bool,
 
     /// Print JSON.
     #[arg(long)]
@@ -22,7 +58,7 @@ pub struct EndSessionArgs {
 
 pub fn run(args: &EndSessionArgs) -> Outcome {
     let session = args.session;
-    let answer = args.server.ask_any("POST", &format!("/end-session?session={session}")).or_code("RK4031")?;
+    let answer = end(args).or_code("RK4031")?;
     match answer["ephemerals"].as_u64().unwrap_or(0) {
         _ if args.json => outln!("{answer}"),
         0 => outln!("Session {session} has ended. It had no ephemeral znodes."),
@@ -30,4 +66,48 @@ pub fn run(args: &EndSessionArgs) -> Outcome {
         count => outln!("Session {session} has ended, and its {count} ephemeral znodes are deleted."),
     }
     Ok(())
+}
+
+fn end(args: &EndSessionArgs) -> Result<Value, String> {
+    let (session, options) = (args.session, args.server.options()?);
+    let mut server = args.server.any(&options)?;
+    // If this fails, the request itself reports why.
+    let inquire = |server: &str| http::request(&options, server, "GET", &format!("/member?session={session}"));
+    let member = inquire(&server).unwrap_or_default();
+    let wait = EndWait::deserialize(&member["end_wait"]).unwrap_or_default();
+    let waits = wait.holders > 0 && !args.now;
+    if waits {
+        let time = wait.duration_text();
+        errln!("Waiting until the client of session {session} must have given up its locks: {time}.");
+    }
+    let patient = Options { connect_timeout: options.connect_timeout + wait.limit(), ..options.clone() };
+    let (started_at, mut attempts) = (Instant::now(), 0);
+    loop {
+        let is_again = attempts > 0;
+        let target = format!("/end-session?session={session}&now={}&again={is_again}", args.now);
+        let ask = || http::request_logged_in(&patient, &server, "POST", &target);
+        attempts += 1;
+        let why = match with_progress(&format!("waiting for {server}"), ask) {
+            Ok(mut answer) => {
+                if is_again {
+                    // The session may have ended between two requests.
+                    answer["ephemerals"] = wait.ephemerals.into();
+                }
+                return Ok(answer);
+            }
+            Err(Error::Unreachable(why)) if !waits => return Err(format!("{why}. {}", crate::OPEN_ADMIN_PORT)),
+            Err(why) => why,
+        };
+        // A connection that breaks can look like a refusal, so ask whether the member still answers.
+        let has_member_failed = waits && (matches!(why, Error::Unreachable(_)) || inquire(&server).is_err());
+        if !has_member_failed {
+            return Err(why.to_string());
+        }
+        if attempts > ATTEMPTS_MAX || started_at.elapsed() > 2 * wait.limit() {
+            return Err(format!("{server} has stopped answering. The session may have ended or not, so ask again"));
+        }
+        // The leader goes on meanwhile, and any member can report the outcome.
+        std::thread::sleep(RETRY_INTERVAL);
+        server = args.server.any(&options).unwrap_or(server);
+    }
 }

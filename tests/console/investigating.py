@@ -164,7 +164,8 @@ def the_super_user_frees_a_stuck_lock(shop, browser):
     expect(paths("Watches")).to_have_text(["/closed/unlisted", "/config/mail"])
     button(page, "End session").click()
     expect(page.locator("dialog")).to_contain_text("2 ephemerals will be deleted")
-    saved(page, "End session")
+    button(page.locator("dialog"), "End session").click()
+    expect(page.locator("dialog")).to_have_count(0, timeout=120_000)  # The session has to expire.
     expect(page.locator("main")).to_contain_text("The session has ended")
     expect(go(page, "locks").locator(".recipe", has_text="/locks/stuck").locator(".holder strong")).to_have_text(["next"])
     stuck.stop()

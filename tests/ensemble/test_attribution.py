@@ -120,19 +120,19 @@ def admin(member):
     return wait_for(f"the admin port of {member}", lambda: re.search(r"AdminServer speaks HTTP on (\S+:\d+)", member.words), 20)[1]
 
 
-def command(member, session, password=PASSWORD):
+def command(member, session, password=PASSWORD, flags=()):
     """The exit code of `ringkeeper end-session`, and all that it said."""
     login = ["--user", "super"] if password else []
     dead_first = f"127.0.0.1:{servers.unused_ports(1)[0]},{admin(member)}"
     said = subprocess.run([BINARY, "end-session", session, "--admin", dead_first if password == PASSWORD else admin(member),
-                           "--connect-timeout", "60", *login],
+                           "--connect-timeout", "60", *login, *flags],
                           capture_output=True, text=True, env=os.environ | {"RINGKEEPER_PASSWORD": password})
     return said.returncode, said.stdout + said.stderr
 
 
 def button(member, session, login=f"super:{PASSWORD}"):
     """The status of the console's route, and its answer."""
-    request = urllib.request.Request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session}).encode(),
+    request = urllib.request.Request(f"http://{admin(member)}/api/end-session", json.dumps({"session": session, "now": True}).encode(),
                                      {"Content-Type": "application/json", "Authorization": f"digest {login}"})
     try:
         with OPENER.open(request, timeout=60) as answer:
@@ -178,7 +178,7 @@ def free_lock(held_on, asked):
         first, _ = holder.create("/lock/lock-", flags=EPHEMERAL_SEQUENTIAL)
         second, _ = waiter.create("/lock/lock-", flags=EPHEMERAL_SEQUENTIAL)
         expect(waiter.exists(first, watch=True), "the lock has no holder")
-        says(command(asked, hex(holder.session)), 0, "has ended, and its ephemeral znode is deleted")
+        says(command(asked, hex(holder.session), flags=["--now"]), 0, "has ended, and its ephemeral znode is deleted")
         waiter.wait_events(1)
         expect(waiter.events == [(NODE_DELETED, first)], f"the waiter hears {waiter.events}")
         expect([f"/lock/{name}" for name in waiter.children("/lock")] == [second], "the waiter is not the first")

@@ -108,7 +108,7 @@ class Reader:
 
     def end(self, session: int) -> None:
         member = ["--server", self.members[1].where, "--admin", f"127.0.0.1:{self.admin_port}"]
-        subprocess.run(["ringkeeper", "end-session", hex(session), *member],
+        subprocess.run(["ringkeeper", "end-session", "--now", hex(session), *member],
                        env=self.environment | {"RINGKEEPER_USER": "super", "RINGKEEPER_PASSWORD": "secret"}, check=True)
 
 

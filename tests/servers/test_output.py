@@ -40,7 +40,7 @@ def test_every_command_ends_with_its_own_code_in_a_closed_pipe(ensemble):
     desk.variables |= SUPER
     with server.connect() as client:
         session = client.create("/owned", flags=1)[1].owner
-        assert unread(desk, f"end-session {session:#x}") == 0
+        assert unread(desk, f"end-session {session:#x} --now") == 0
     running = {
         "--help": 0, "help start": 0, "explain": 0, "completions bash": 0, "cert tls localhost": 0, "super-user password": 0,
         f"profile set one --server {server.where}": 0, "profile list": 0, f"check-config {server.cfg}": 0, f"tune {server.cfg}": 0,

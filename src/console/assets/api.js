@@ -23,7 +23,8 @@ async function call(url, options, headers = {}, patience = PATIENCE_MS) {
 }
 
 export const get = (name, query = {}, patience = PATIENCE_MS) => call(`${name}?${new URLSearchParams(query)}`, {}, {}, patience);
-export const post = (name, body = {}) => call(name, { method: 'POST', body: JSON.stringify(body) }, { 'Content-Type': 'application/json' });
+export const post = (name, body = {}, patience = PATIENCE_MS) =>
+  call(name, { method: 'POST', body: JSON.stringify(body) }, { 'Content-Type': 'application/json' }, patience);
 
 /**
  * Calls `ask` with its last result, again `every` ms after each answer (0: once), and at once when `key` changes.

@@ -12,14 +12,14 @@ use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use ringkeeper_client::codes::Code;
 use ringkeeper_convert::ConvertError;
-use ringkeeper_machines::replica::{Replica, State, restored_epoch};
+use ringkeeper_machines::replica::{EndAt, Replica, State, restored_epoch};
 use ringkeeper_state::mail::metrics::{Basic, Counter};
 use ringkeeper_state::snapshot::{Frozen, Provenance, stream};
 use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::Zxid;
 use ringkeeper_wire::base::limits::RECORD_BYTES_MAX;
-use ringkeeper_wire::phrases::{NOT_RESTORED, NOT_RESTORED_WITHOUT_LEADER, SWITCHED_OFF};
+use ringkeeper_wire::phrases::{NOT_RESTORED, SWITCHED_OFF};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -63,7 +63,7 @@ fn internal_error(why: impl Into<String>) -> Failure {
     Failure::new(StatusCode::INTERNAL_SERVER_ERROR, why)
 }
 
-/// Polls the replica with `poll` until the snapshot or restore has succeeded or failed. `what` names it in the log.
+/// Polls the replica with `poll` until the snapshot or restore has succeeded or failed. `what` is the log line meanwhile.
 async fn await_outcome<T: Send + 'static>(
     control: &Control,
     what: &str,
@@ -78,7 +78,7 @@ async fn await_outcome<T: Send + 'static>(
         let seconds = started_at.elapsed().as_secs();
         if seconds >= last_log_s + 2 {
             last_log_s = seconds;
-            tracing::info!(seconds, "{what} is being written to disk");
+            tracing::info!(seconds, "{what}");
         }
         sleep(Duration::from_millis(20)).await;
     }
@@ -116,7 +116,8 @@ pub(super) async fn snapshot(
     });
     let (bytes, state, ticket) = captured.await?;
     tracing::info!(caller = %Caller::of(request).address, zxid = %state.zxid, "the snapshot command started");
-    await_outcome(control, "the snapshot", move |replica| replica.snapshot_outcome(ticket)).await?;
+    await_outcome(control, "the snapshot is being written to disk", move |replica| replica.snapshot_outcome(ticket))
+        .await?;
     // Allow a continuous backup to fetch the transactions that follow this snapshot.
     control.remember_backup_position(request, state.zxid);
     Ok(SnapshotBody {
@@ -185,7 +186,12 @@ impl IntoResponse for SnapshotBody {
 }
 
 /// Returns the zxid of the new state, once it is on the disks of a quorum.
-pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> Result<Zxid, CodedFailure> {
+pub(super) async fn restore(
+    request: &Parts,
+    body: Body,
+    end_at: EndAt,
+    control: &Control,
+) -> Result<Zxid, CodedFailure> {
     if !control.config.http.restore_enabled {
         return Err(disabled_error("admin.restore.enabled"));
     }
@@ -202,7 +208,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
     let permit = control.acquire_permit(request, &control.restores, Counter::RestoreRateLimitedCount).await?;
     let (caller, started_at) = (Caller::of(request).address, Instant::now());
     tracing::info!(%caller, "the restore command started");
-    let restored = replace_all_data(body, permit, control).await;
+    let restored = replace_all_data(body, permit, end_at, control).await;
     match &restored {
         Ok(_) => {
             let took_ms = started_at.elapsed().as_millis() as u64;
@@ -221,7 +227,7 @@ pub(super) async fn restore(request: &Parts, body: Body, control: &Control) -> R
 /// New zxids must be higher than any that clients have seen. If this ensemble made the backup and is not behind it, it
 /// can simply continue above its own last zxid. Otherwise it cannot know which zxids were issued after the backup. It
 /// then jumps to an epoch computed from the clock (`restored_epoch`), which rises by one each second.
-async fn replace_all_data(body: Body, permit: Permit, control: &Control) -> Result<Zxid, CodedFailure> {
+async fn replace_all_data(body: Body, permit: Permit, end_at: EndAt, control: &Control) -> Result<Zxid, CodedFailure> {
     let (rules, limits) =
         control.machines.replica(|replica, _, _| (replica.tree().rules(), replica.restore_limits())).await?;
     let upload = Upload { body, chunk: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
@@ -258,15 +264,21 @@ async fn replace_all_data(body: Body, permit: Permit, control: &Control) -> Resu
     }
     control
         .machines
-        .replica(|replica, _, out| replica.restore(state, out))
+        .replica(move |replica, _, out| replica.restore(state, end_at, out))
         .await?
         .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
     // Count the restore as a success for the rate limit now. If the caller disconnects, this function is cancelled, but
     // the restore continues.
     permit.has_succeeded = true;
-    let zxid = await_outcome(control, "the restored state", Replica::restore_outcome).await.map_err(|failure| {
+    let zxid = await_outcome(
+        control,
+        "the restore is waiting for sessions to expire, or for the disk",
+        Replica::restore_outcome,
+    )
+    .await
+    .map_err(|failure| {
         permit.has_succeeded = false;
-        let code = if failure.error == NOT_RESTORED_WITHOUT_LEADER { Code::NotRestored } else { Code::Other };
+        let code = if failure.error.starts_with(NOT_RESTORED) { Code::NotRestored } else { Code::Other };
         failure.with_code(code)
     })?;
     Ok(newer_backup_zxid.filter(|_| !is_member).unwrap_or(zxid))

@@ -4,12 +4,14 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::request::Parts;
+use ringkeeper_machines::replica::EndAt;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::SurveyKind;
 use serde_json::{Value, json};
 
 use super::access::ALL_ACTIONS;
 use super::{Authorised, CodedFailure, Control, Failure, backup, commands};
+use crate::end_session::wait_as_json;
 use crate::members::admin_ports;
 
 pub(super) async fn show(
@@ -30,9 +32,10 @@ pub(super) async fn show(
             replica.ensemble_id(),
             now.wall,
             replica.restore_limits(),
+            replica.holder_wait(None, EndAt::Expiry),
         )
     });
-    let (is_serving, zxid, znodes, identity, time, limits) = facts.await?;
+    let (is_serving, zxid, znodes, identity, time, limits, end_wait) = facts.await?;
     let member = report.replica.member.as_ref();
     let ports = admin_ports(config, &report.replica).into_iter();
     let members = ports.map(|(id, admin)| json!({ "id": id.0, "admin": admin.to_string() }));
@@ -46,6 +49,7 @@ pub(super) async fn show(
         "zxid": zxid.0,
         "znodes": znodes,
         "sessions": report.replica.session_count,
+        "end_wait": wait_as_json(end_wait),
         "time": time.0,
         "client_ports": client_ports.collect::<Vec<_>>(),
         "commands": config.http.command_url,

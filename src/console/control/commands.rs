@@ -13,6 +13,7 @@ use bytes::Bytes;
 use ringkeeper_client::codes::Code;
 use ringkeeper_config::keys::{self, Origin};
 use ringkeeper_machines::admin::fields;
+use ringkeeper_machines::replica::EndAt;
 use ringkeeper_state::access::Action;
 use ringkeeper_state::mail::{Outcome, Report, SurveyKind};
 use ringkeeper_state::snapshot;
@@ -175,7 +176,10 @@ async fn run(command: &Command, request: &Parts, body: Body, control: &Control) 
         List(kind, fields) => return Ok(list(name, kind, fields, control).await?),
         Handler::InitialConfiguration => json!({ "initial_configuration": control.config.text_without_secrets() }),
         Handler::LastSnapshot => last_snapshot(control).await?,
-        Handler::Restore => json!({ "last_zxid": backup::restore(request, body, control).await?.0 }),
+        Handler::Restore => {
+            let end_at = EndAt::now_if(parameter(request, "now").is_some_and(|it| it.eq_ignore_ascii_case("true")));
+            json!({ "last_zxid": backup::restore(request, body, end_at, control).await?.0 })
+        }
         Handler::SetTraceMask => set_trace_mask(parameter(request, "traceMask"), control).await?,
         Handler::Shed => shed(body, control).await?,
         Handler::Snapshot => {

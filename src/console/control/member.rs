@@ -3,12 +3,14 @@
 use axum::Json;
 use axum::extract::{Query, State};
 use ringkeeper_history::json::parse_hex;
+use ringkeeper_machines::replica::EndAt;
 use ringkeeper_state::mail::SurveyKind;
 use ringkeeper_wire::base::SessionId;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{Control, Failure, readiness};
+use crate::end_session::wait_as_json;
 
 /// The settings that `ringkeeper tune` must know, so that it does not advise them again. None is secret or reloadable.
 const TUNING_KEYS: [&str; 6] = [
@@ -39,6 +41,10 @@ pub(super) async fn show(
     Query(query): Query<MemberQuery>,
 ) -> Result<Json<Value>, Failure> {
     let has_session = has_session(&control, query.session.as_deref()).await?;
+    let mut end_wait = None;
+    if let Some(session) = query.session.as_deref().and_then(parse_hex).map(SessionId) {
+        end_wait = Some(control.machines.replica(move |it, _, _| it.holder_wait(Some(session), EndAt::Expiry)).await?);
+    }
     let report = control.machines.survey(SurveyKind::Totals).await?;
     let (replica, member) = (&report.replica, report.replica.member.as_ref());
     let port = |key| replica.host.setting(key).parse::<u16>().ok();
@@ -62,6 +68,7 @@ pub(super) async fn show(
         "version": replica.host.version,
         "jute_maxbuffer": control.config.client.jute_max_buffer_bytes,
         "zxid": replica.last_zxid.to_string(),
+        "end_wait": end_wait.map(wait_as_json),
         "ready": is_ready,
         "reason": reason,
         "no_quorum_reason": member.map(|it| &it.no_quorum_reason),

@@ -7,7 +7,7 @@ use ringkeeper_wire::base::{Epoch, Now, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
 
-use super::core::{RecoveryPoints, Restore};
+use super::core::{EndAt, RecoveryPoints, Restore};
 use super::restored_epoch::EPOCH_MAX;
 use super::{Effects, Replica, State};
 
@@ -136,7 +136,7 @@ impl Replica {
 
     /// Checks that this server can restore a backup now. The error is a message for the operator.
     pub fn may_restore(&self) -> Result<(), &'static str> {
-        if self.core.restore.is_under_way() {
+        if self.core.restore.is_pending() {
             return Err("Another restore is under way");
         }
         // A member must be the established leader. A standalone server must have completed a journal write.
@@ -148,9 +148,16 @@ impl Replica {
         }
     }
 
-    /// Begins to replace all data. Errors: as [`Replica::may_restore`].
-    pub fn restore(&mut self, state: State, out: &mut Effects) -> Result<(), &'static str> {
+    /// Begins to replace all data, which ends all sessions. Errors: as [`Replica::may_restore`].
+    pub fn restore(&mut self, state: State, end_at: EndAt, out: &mut Effects) -> Result<(), &'static str> {
         self.may_restore()?;
+        let wait = self.holder_wait(None, end_at);
+        if wait.holders > 0 && mark("a restore waits for the holders") {
+            let (sessions, timeout_ms) = (wait.holders, wait.timeout_ms);
+            tracing::info!(sessions, timeout_ms, "the restore waits until the sessions with ephemeral znodes expire");
+            self.core.restore = Restore::Evicting(Box::new(state), self.core.sessions.clock.now().plus_ms(wait.ms_max));
+            return Ok(());
+        }
         self.core.restore = Restore::Waiting(Box::new(state));
         if self.member.is_none() {
             // Make the shards stop serving. A member does that later, when its epoch ends.

@@ -32,13 +32,13 @@ mod writers;
 
 pub use self::core::truncation::{RewindOrder, Rewound};
 use core::Core;
-pub use core::{RecoveryPoints, StartTimes, TreeLimit};
+pub use core::{EndAt, RecoveryPoints, StartTimes, TreeLimit};
 pub use restored_epoch::{prepared_zxid, restored_epoch};
 
 pub use backup::{RestoreLimits, SnapshotTicket};
 pub use boot::{Booted, boot, boot_with};
 pub use effects::{Effects, Halt, Reload};
-pub use end_session::Ending;
+pub use end_session::{Ending, HolderWait};
 pub use ensemble_settings::{CatchUp, EmptyDisk, EnsembleSettings, ReconfigSettings, Timeouts};
 pub use guard::{Guard, GuardSettings, GuardedNews};
 use member::{Member, Turn};

@@ -100,16 +100,13 @@ pub struct ConnLease {
     /// Three touches, oldest first: a touch that the leader has confirmed, a touch that awaits confirmation, and the
     /// latest touch. They may be equal.
     touches: [Instant; 3],
-    /// The timeout that the session was created with, or `i32::MAX` if the replica has not sent it. A new leader uses
-    /// this timeout, so it applies if it is shorter than the connection's.
-    original_timeout_ms: i32,
 }
 
 impl ConnLease {
     /// The handshake is the first touch. It counts as confirmed, because the server that grants the session has seen
     /// it.
     pub fn new(now: Instant) -> Box<ConnLease> {
-        Box::new(ConnLease { valid_until: now, touches: [now; 3], original_timeout_ms: i32::MAX })
+        Box::new(ConnLease { valid_until: now, touches: [now; 3] })
     }
 
     /// Records a touch that is not yet reported to the replica.
@@ -132,7 +129,7 @@ impl ConnLease {
     /// Recomputes `valid_until`. The lease ends one timeout after the last confirmed touch (rule L1), or about a third
     /// of a timeout after the leader last had a quorum (rule L2), whichever is earlier.
     fn is_expired(&mut self, lease: &Lease, timeout_ms: i32, now: Instant) -> bool {
-        let quorum_deadline = Lease::window(lease.led, timeout_ms.min(self.original_timeout_ms));
+        let quorum_deadline = Lease::window(lease.led, timeout_ms);
         self.valid_until = Lease::life(self.last_confirmed_touch(lease), timeout_ms).min(quorum_deadline);
         now >= self.valid_until
     }
@@ -141,7 +138,6 @@ impl ConnLease {
     /// least `RECONNECT_MS`, to reach another member. With a timeout of 30 s, it is about 20 s after the last
     /// confirmation.
     fn close_deadline(&self, lease: &Lease, timeout_ms: i32) -> Instant {
-        let timeout_ms = timeout_ms.min(self.original_timeout_ms);
         Lease::life(
             self.last_confirmed_touch(lease).min(lease.led),
             timeout_ms.saturating_sub(RECONNECT_MS.max(timeout_ms / 3)),
@@ -409,13 +405,6 @@ impl Liveness {
 impl Clients {
     fn is_withheld(&self, conn: ConnId) -> bool {
         self.conns.get(conn).is_some_and(|c| c.is_withheld)
-    }
-
-    /// Records the timeout that the connection's session was created with.
-    pub(super) fn on_opened(&mut self, conn: ConnId, timeout_ms: i32) {
-        if let Some(conn_lease) = self.conns.get_mut(conn).and_then(|c| c.lease.as_mut()) {
-            conn_lease.original_timeout_ms = timeout_ms;
-        }
     }
 }
 

@@ -256,7 +256,6 @@ impl Shard {
             ToShard::Batch(entries) => self.on_batch(&entries, now, out),
             ToShard::Serve(service) => self.on_serve(service, out),
             ToShard::Lease(lease) => self.liveness.on_lease(lease, &mut self.clients, now, out),
-            ToShard::Opened { conn, timeout_ms } => self.clients.on_opened(conn, timeout_ms),
             ToShard::MovePending(conn) => self.on_move_pending(conn),
             ToShard::KeeperWrites(are_on) => self.committed.flags.has_keeper_writes = are_on,
             // The replica has rebuilt its tree to drop uncommitted proposals. This shard never applied those, so the

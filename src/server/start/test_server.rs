@@ -10,7 +10,7 @@ use std::{fmt, io};
 
 use ringkeeper_config::{Config, Machine, Nowhere, Outside, Request, Setting, assemble, keys};
 use ringkeeper_console::control::CallSender;
-use ringkeeper_machines::replica::{Effects, Ending, Replica};
+use ringkeeper_machines::replica::{Effects, EndAt, Ending, Replica};
 use ringkeeper_wire::base::{AuthIds, Now, SessionId};
 use socket2::{Domain, Socket, Type};
 use tempfile::TempDir;
@@ -144,7 +144,7 @@ impl TestServer {
     pub fn expire_session(&self, id: i64) -> io::Result<()> {
         let (session, nobody): (_, AuthIds) = (SessionId(id), Arc::new([]));
         let end = move |replica: &mut Replica, now, out: &mut _| {
-            (replica.end_session(session, &nobody, now, out), replica.last_proposed())
+            (replica.end_session(session, &nobody, EndAt::Once, now, out), replica.last_proposed())
         };
         let (Ending::Begun { .. }, zxid) = self.call_replica(end)? else {
             return Err(io::Error::new(io::ErrorKind::NotFound, format!("the server has no session {session}")));

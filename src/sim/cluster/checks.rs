@@ -183,9 +183,15 @@ impl<M: Machine> Cluster<M> {
             self.maybe_schedule_fault(leader);
         }
         // With local sessions, createSession means that an existing session becomes global.
-        if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) {
+        if self.plan.local_sessions && matches!(entry.txn, Txn::CreateSession { .. }) && entry.header.cxid.0 != -1 {
             self.ground_truth.commits.upgrading.insert(entry.header.session.0);
             self.expiry.on_upgrade(entry.header.session.0, leader);
+        }
+        // A restore ends the sessions that ask for their first ephemeral znode meanwhile.
+        if matches!(&entry.txn, Txn::CloseSession { ephemerals: Some(paths) } if paths.is_empty())
+            && self.members[leader].server.as_ref().is_some_and(|server| server.restoring.is_some())
+        {
+            self.ground_truth.commits.ended_by_operator.insert(entry.header.session.0);
         }
         // A closeSession with xid 0 is an expiry, unless the operator has ended the session.
         if let Txn::CloseSession { .. } = entry.txn

@@ -2,7 +2,7 @@
 //!
 //! A member may report success only after the end of the session is committed (invariant 59).
 
-use ringkeeper_machines::replica::Ending;
+use ringkeeper_machines::replica::{EndAt, Ending};
 use ringkeeper_wire::base::{AuthIds, Id, SessionId, Zxid};
 
 use super::Sabotage;
@@ -47,9 +47,10 @@ impl<M: Machine> Cluster<M> {
         let (session, mut ending) = (SessionId(self.clients[client].session), None);
         // Exempt the session from the check for early expiry. This is undone below if the member refuses.
         let is_first_try = self.ground_truth.commits.ended_by_operator.insert(session.0);
+        let end_at = EndAt::now_if(self.ground_truth.commits.operator_ends_at_once);
         self.replica_turn(member, |machine, now, out| {
             let by = AuthIds::from(vec![Id::new("super", "")]);
-            ending = machine.replica().map(|replica| replica.end_session(session, &by, now, out));
+            ending = machine.replica().map(|replica| replica.end_session(session, &by, end_at, now, out));
             machine.on_turn_end(now, out);
         })?;
         self.trace(|| format!("member {member} is to end session {session}: {ending:?}"));

@@ -164,8 +164,6 @@ impl<M: Machine> Cluster<M> {
             if client.state != ClientState::Up || client.closing || Some(member) == dying {
                 continue;
             }
-            // A new leader may know only the timeout with which the session was created.
-            let initial_timeout_ms = self.ground_truth.commits.model.session(client.session).unwrap_or(i32::MAX);
             let is_open = link.is_open_at_server
                 && !link.is_black_holed
                 && !link.closing
@@ -195,9 +193,7 @@ impl<M: Machine> Cluster<M> {
             // After overlapping handshakes, it is unknown which connection owns the session.
             let has_settled = is_checked && !client.handshakes_overlap && !lease_ends_soon;
             // A session timeout below 800 ms gives a lease that may end during the election.
-            links.extend(
-                (is_open && has_settled && client.timeout_ms.min(initial_timeout_ms) >= 800).then_some((id, member)),
-            );
+            links.extend((is_open && has_settled && client.timeout_ms >= 800).then_some((id, member)));
             let (sync, read) = (Op::Sync { path: "/".into() }, Op::GetData { path: "/".into(), watch: true });
             let mut ops = vec![write(), sync, write(), read, write()];
             for _ in 0..if self.plan.only_elections { self.rng.below(12) } else { 0 } {

@@ -83,14 +83,13 @@ impl ClientView {
 impl<M: Machine> Cluster<M> {
     /// The expiry of these sessions is committed. None of their clients may still consider itself connected.
     pub(super) fn check_expired(&mut self, expired: Vec<Expired>) -> Result<(), Failure> {
-        for Expired { session, initial_timeout_ms } in expired {
+        for Expired { session, may_be_in_use } in expired {
             self.expiry.forget(session);
             if !self.ground_truth.is_ensemble {
                 continue; // `standalone_expiry` is stricter.
             }
-            if self.ground_truth.commits.ended_by_operator.contains(&session) {
-                // `end-session` does not wait for the lease. Replies may continue for up to the longest session
-                // timeout.
+            if may_be_in_use {
+                // Replies may continue for up to the longest session timeout.
                 self.expiries.0.insert(session, self.now_us + 20 * self.plan.tick_ms as u64 * 1000);
                 continue;
             }
@@ -98,12 +97,10 @@ impl<M: Machine> Cluster<M> {
             let is_still_connected = |(id, Connection { link, client_view, .. }): &(&u64, &Connection)| {
                 let sees_close = !link.is_black_holed && (link.closing || !link.is_open_at_server);
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(**id));
-                // After a restart, a leader knows only the timeout in the createSession transaction.
-                let timeout_ms = link.checker.timeout_ms.min(initial_timeout_ms);
                 link.checker.session == session
                     && is_used
                     && !sees_close
-                    && client_view.feels_connected(timeout_ms, self.now_us)
+                    && client_view.feels_connected(link.checker.timeout_ms, self.now_us)
             };
             if let Some((id, Connection { member, client_view, link, .. })) =
                 self.connections.iter().find(is_still_connected)

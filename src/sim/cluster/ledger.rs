@@ -369,7 +369,7 @@ impl Ledger {
     }
 
     /// Commits the next proposal, which a quorum must have on disk, and applies it to the model.
-    fn commit(&mut self, who: &str, zxid: i64) -> Result<Option<Expired>, Failure> {
+    fn commit(&mut self, who: &str, zxid: i64) -> Result<Vec<Expired>, Failure> {
         let proposal = self.proposals.get(&zxid).ok_or_else(|| format!("{zxid:#x} is missing"))?;
         let holders = proposal.durable_on;
         if !self.is_quorum(zxid, holders) {
@@ -378,10 +378,11 @@ impl Ledger {
         let body = Rc::clone(&proposal.body);
         self.committed = zxid;
         if let Some(backup) = proposal.backup {
-            return self.commits.model.restore(zxid, backup, proposal.digest).map(|()| None);
+            let holders = self.commits.ended_by_restore();
+            return self.commits.model.restore(zxid, backup, proposal.digest).map(|()| holders);
         }
         let entry = txn::decode(&body).map_err(|error| error.to_string())?;
-        self.commits.on_txn(entry)
+        self.commits.on_txn(entry).map(Vec::from_iter)
     }
 }
 

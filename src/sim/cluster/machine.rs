@@ -116,7 +116,7 @@ pub trait Machine: Sized {
         true
     }
     /// Starts to restore a backup. Returns whether the machine accepts the backup.
-    fn restore(&mut self, _: replica::State, _: &mut Effects) -> bool {
+    fn restore(&mut self, _: replica::State, _: replica::EndAt, _: &mut Effects) -> bool {
         false
     }
     /// The zxid or error of the last restore, once it has ended.
@@ -255,8 +255,8 @@ impl Machine for Replica {
         Replica::leave(self, now, out)
     }
 
-    fn restore(&mut self, state: replica::State, out: &mut Effects) -> bool {
-        Replica::restore(self, state, out).is_ok()
+    fn restore(&mut self, state: replica::State, end_at: replica::EndAt, out: &mut Effects) -> bool {
+        Replica::restore(self, state, end_at, out).is_ok()
     }
 
     fn restore_outcome(&self) -> Option<Result<Zxid, &'static str>> {

@@ -3,7 +3,7 @@
 //! A restore must be all or nothing (invariant 54). It gets a zxid, and is committed or truncated like any other
 //! proposal. All checks of disks, packets and clients therefore apply to it.
 
-use ringkeeper_machines::replica::{Effects, Inventory, State, rebuild, tree_rules};
+use ringkeeper_machines::replica::{Effects, EndAt, Inventory, State, rebuild, tree_rules};
 use ringkeeper_state::journal::DiskEffect;
 
 use super::Sabotage;
@@ -45,7 +45,15 @@ impl<M: Machine> Cluster<M> {
                 self.send_backup(leader, backup)?;
             }
         }
-        self.run_until(end)
+        self.run_until(end)?;
+        // A restore that waits for its holders disconnects clients, which the checks after the faults do not allow.
+        while self.members.iter().filter_map(|it| it.server.as_ref()).any(|server| server.restoring.is_some()) {
+            if self.now_us > end + 120_000_000 {
+                return Err(violation!([59], "a restore has had no outcome for two minutes"));
+            }
+            self.run_until(self.now_us + 100_000)?;
+        }
+        Ok(())
     }
 
     /// The state on a member's disk, or `None` if that state is not committed.
@@ -72,7 +80,7 @@ impl<M: Machine> Cluster<M> {
             return Ok(());
         };
         let mut out = Effects::default();
-        if !server.machine.restore(state, &mut out) {
+        if !server.machine.restore(state, EndAt::now_if(self.ground_truth.commits.operator_ends_at_once), &mut out) {
             return Ok(());
         }
         server.restoring = Some(Restoring { backup: zxid.0, proposed: None });

@@ -161,9 +161,8 @@ impl<M: Machine> Cluster<M> {
                 // timeout is too short for a change of epoch is exempt, and stays exempt while it reconnects.
                 let link = &self.connections[&id].link;
                 let is_used = link.client.is_some_and(|client| self.clients[client].link == Some(id));
-                let initial_timeout_ms =
-                    self.ground_truth.commits.model.session(link.checker.session).unwrap_or(i32::MAX);
-                let may_stay = self.plan.outlasts_a_new_epoch(link.checker.timeout_ms.min(initial_timeout_ms));
+                let is_evicted = self.ground_truth.commits.ended_by_operator.contains(&link.checker.session);
+                let may_stay = self.plan.outlasts_a_new_epoch(link.checker.timeout_ms) && !is_evicted;
                 self.liveness
                     .reconnecting_clients
                     .extend(link.client.filter(|_| self.liveness.writes_continuously && is_used && !may_stay));

@@ -367,6 +367,8 @@ impl<M: Machine> Cluster<M> {
         if self.shares_a_session() {
             self.schedule_in(300_000, WorldEvent::SharedSession);
         }
+        // In half of the runs with `end-session` or restores, the operator does not wait for the holders.
+        self.ground_truth.commits.operator_ends_at_once = self.options.seed % 32 >= 16;
         if self.ends_sessions() {
             self.schedule_in(300_000, WorldEvent::EndSession);
         }

@@ -97,9 +97,6 @@ pub enum ToShard {
     /// Limits how long the shard may answer clients, so that it stops before the leader could expire their sessions.
     /// The limit applies until the next `Lease` or `Serve`. A shard that has received no lease has no limit.
     Lease(Lease),
-    /// A client has reconnected and asked for a longer timeout than its session was created with. `timeout_ms` is the
-    /// original timeout. A new leader would use it, so it limits how long the shard may answer this client.
-    Opened { conn: ConnId, timeout_ms: i32 },
     /// A client has reconnected, which the leader logs as a move of its session. The next `Granted` answers the
     /// handshake before that move is committed. A second `Granted` follows the commit, and reads must wait for it.
     MovePending(ConnId),

@@ -53,11 +53,6 @@ impl LocalSessions {
         self.table.contains(id)
     }
 
-    /// The timeout that a local session was opened with.
-    pub fn opened_ms(&self, id: SessionId) -> Option<i32> {
-        self.table.timeout_ms(id)
-    }
-
     /// Whether the session is to become a global one, and is not in the log yet.
     pub fn is_upgrading(&self, id: SessionId) -> bool {
         self.upgrading.contains_key(&id)
@@ -101,14 +96,14 @@ impl LocalSessions {
         self.table.close(id);
     }
 
-    /// Starts a local session's upgrade; from now on it is validated and closed as a global session. Returns its
-    /// original timeout in milliseconds, which is the one to log. `None` if there is no such local session.
+    /// Starts a local session's upgrade; from now on it is validated and closed as a global session. Returns the
+    /// timeout to log, in milliseconds (rule T3). `None` if there is no such local session.
     pub fn upgrade(&mut self, id: SessionId) -> Option<i32> {
         let timeout_ms = self.table.timeout_ms(id)?;
         let live_timeout_ms = self.table.live_timeout_ms(id)?;
         let owner = self.table.close(id).and_then(Owner::conn);
         self.upgrading.insert(id, Upgrading { owner, live_timeout_ms });
-        Some(timeout_ms)
+        Some(timeout_ms.max(live_timeout_ms))
     }
 
     /// The session is in the log, so it is forgotten here. Returns what the table of global sessions needs.
@@ -271,12 +266,12 @@ mod tests {
         assert_eq!(local.renew(A, 500, conn(3), ms(10)), None);
     }
 
-    /// The original timeout goes into the log. The connection's timeout decides when the session expires.
+    /// The longer timeout goes into the log. The connection's timeout decides when the session expires.
     #[test]
     fn an_upgrade_carries_the_connection_and_both_timeouts_over() {
         let mut local = opened();
         local.renew(A, 900, conn(2), ms(10));
-        assert_eq!(local.upgrade(A), Some(250));
+        assert_eq!(local.upgrade(A), Some(900));
         assert_eq!(local.upgrade(A), None, "once");
         assert_eq!(local.owner(A), Some(conn(2)), "the connection still owns the session");
         assert_eq!((local.len(), local.is_empty()), (0, false));

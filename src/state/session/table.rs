@@ -49,7 +49,7 @@ type Deadline = NonZeroU64;
 
 #[derive(Clone, Copy, Debug)]
 struct TrackedSession {
-    /// The timeout in the createSession transaction, which snapshots keep (parity SE-17).
+    /// The timeout in the session's last createSession transaction, which snapshots keep (parity SE-17).
     timeout_ms: i32,
     /// The timeout that the latest connection negotiated, which determines the deadline.
     live_timeout_ms: i32,
@@ -128,6 +128,13 @@ impl SessionTable {
     /// The stored timeout, in milliseconds.
     pub fn timeout_ms(&self, id: SessionId) -> Option<i32> {
         self.sessions.get(&id).map(|session| session.timeout_ms)
+    }
+
+    /// Changes the stored timeout, but not the deadline.
+    pub fn store_timeout(&mut self, id: SessionId, timeout_ms: i32) {
+        if let Some(session) = self.sessions.get_mut(&id) {
+            session.timeout_ms = timeout_ms;
+        }
     }
 
     /// The timeout that its latest connection negotiated, in milliseconds.

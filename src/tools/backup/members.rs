@@ -15,6 +15,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::admin::{AdminAddress, AdminPorts, check_without_session, route_or_commands};
+use crate::end_session::EndWait;
 use crate::error::{CommandError, Explain, Outcome};
 
 /// How long a learner may take to reach the highest zxid that any member reported.
@@ -51,6 +52,9 @@ pub struct Facts {
     zxid: i64,
     pub znodes: usize,
     pub sessions: Option<usize>,
+    /// What a restore has to wait for.
+    #[serde(default)]
+    pub end_wait: EndWait,
     /// The member's clock, in milliseconds since 1970.
     time: i64,
     /// The ensemble's display name.

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use ringkeeper_client::Options;
 use ringkeeper_client::codes::Code;
@@ -45,6 +46,10 @@ pub struct RestoreArgs {
     /// Restore offline, for a member of a new ensemble: an empty data directory, or a zoo.cfg that names one
     #[arg(long, value_name = "DIR", conflicts_with = "path")]
     data_dir: Option<PathBuf>,
+
+    /// Do not wait until the clients have given up their locks. Safe only if you have stopped them
+    #[arg(long, conflicts_with_all = ["path", "data_dir"])]
+    now: bool,
 
     /// Do not ask for confirmation
     #[arg(short, long)]
@@ -108,6 +113,15 @@ pub fn run(args: &RestoreArgs) -> Outcome {
     let (bytes, (mut leader, mut reachable)) = (contents.bytes(), leader(&mut members).map_err(unchanged)?);
     members.check_server(&leader).map_err(unchanged)?;
     print_stderr(&describe_effect(&contents, &leader));
+    if leader.facts.end_wait.holders > 0 && !args.now {
+        let wait = leader.facts.end_wait;
+        print_stderr(&format!(
+            "The restore first disconnects {} with ephemeral znodes, and waits until the clients must have given up \
+             their locks: {}.",
+            plural(wait.holders, "session"),
+            wait.duration_text()
+        ));
+    }
     let identity = leader.ensemble().identity;
     // The backup is ahead of this ensemble, or may come from another one. The leader may then take the new epoch from
     // its clock, to get above all zxids that were used before. Such zxids are very large, so warn.
@@ -138,7 +152,7 @@ pub fn run(args: &RestoreArgs) -> Outcome {
         }
     }
     free_disk_space(bytes, &members, &reachable).map_err(unchanged)?;
-    let zxid = upload(&contents, bytes, &members, &leader)?;
+    let zxid = upload(&contents, bytes, args.now, &members, &leader)?;
     print_stdout(&format!("Restored {contents}. The data has zxid {zxid} now."));
     Ok(())
 }
@@ -263,10 +277,13 @@ fn confirm(args: &RestoreArgs) -> Outcome {
 
 /// Sends the backup to the leader, and returns the zxid of the restored state. An error says whether the data is
 /// certainly unchanged (`refused`), or may have been replaced (`outcome_unknown`).
-fn upload(contents: &Contents, bytes: u64, members: &Members, leader: &Member) -> Outcome<Zxid> {
+fn upload(contents: &Contents, bytes: u64, is_now: bool, members: &Members, leader: &Member) -> Outcome<Zxid> {
     let refused = |why: String| unchanged(format!("{leader}: {why}"));
-    let target = format!("{}/restore", leader.facts.commands);
-    let transfer = Transfer::post(&members.options, &leader.address, &target, bytes, members.idle_timeout);
+    let target = format!("{}/restore{}", leader.facts.commands, if is_now { "?now=true" } else { "" });
+    // The leader is silent while it waits for sessions to expire.
+    let wait = leader.facts.end_wait;
+    let patience = members.idle_timeout + if wait.holders > 0 && !is_now { wait.limit() } else { Duration::ZERO };
+    let transfer = Transfer::post(&members.options, &leader.address, &target, bytes, patience);
     let mut transfer = transfer.map_err(|why| refused(why.to_string()))?;
     let head = transfer.head().map_err(|why| refused(why.to_string()))?;
     // The leader sends `100 Continue` if it accepts the upload.

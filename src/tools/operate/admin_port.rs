@@ -21,13 +21,6 @@ pub struct AdminPort {
 }
 
 impl AdminPort {
-    /// Sends the request to the one port in `--admin`, or else to the guessed admin port of the first `--server`.
-    pub fn ask(&self, method: &str, target: &str) -> Result<Value, String> {
-        let options = self.connect.options()?;
-        let usual = || guess(&options, &options.servers[0]).to_string();
-        request(&options, &self.admin.clone().unwrap_or_else(usual), method, target).map_err(|it| it.error)
-    }
-
     /// Learns the other members' admin ports from one member. Sends the request to the next of them each time the
     /// iterator advances.
     pub(super) fn ask_others(
@@ -57,12 +50,16 @@ impl AdminPort {
         Ok(servers.into_iter().map(move |server| request(&options, &server, method, target)))
     }
 
-    /// Sends a request that any member can handle. If `--admin` is a list, a ready member is preferred.
-    pub(crate) fn ask_any(&self, method: &str, target: &str) -> Result<Value, String> {
-        let Some(list) = &self.admin else { return self.ask(method, target) };
-        let options = self.connect.options()?;
-        request(&options, &AdminPorts::new(&options, Some(list))?.choose(&options)?.to_string(), method, target)
-            .map_err(|it| it.error)
+    pub(crate) fn options(&self) -> Result<Options, String> {
+        self.connect.options()
+    }
+
+    /// The port for a request that any member can handle. If `--admin` is a list, a ready member is preferred.
+    pub(crate) fn any(&self, options: &Options) -> Result<String, String> {
+        match &self.admin {
+            Some(list) => Ok(AdminPorts::new(options, Some(list))?.choose(options)?.to_string()),
+            None => Ok(guess(options, &options.servers[0]).to_string()),
+        }
     }
 }
 

@@ -11,7 +11,7 @@
 //!
 //! Each flag is one byte. The first two are `is_mixed` and `is_behind_expiry`. The other five are `logs_moves`,
 //! `has_keeper_writes`, `asks_to_lead`, `awaits_moves` and `takes_back`. `shares_touches` replaces `takes_back` in a
-//! question, and `awaits_moves` in an answer.
+//! question, and `awaits_moves` in an answer. `evicts` replaces `asks_to_lead` in an answer.
 
 use super::peer::{Packet, PacketKind, Revalidate, Revalidated};
 use super::stamp::{Identity, Stamp};
@@ -42,6 +42,8 @@ pub struct Terms {
     pub has_keeper_writes: bool,
     /// In a question: the operator wants this learner to lead.
     pub asks_to_lead: bool,
+    /// In an answer: when the operator ends a session that may hold a lock, the leader lets it expire.
+    pub evicts: bool,
     /// In a question: the learner itself delays a client's handshake until the session's move is committed.
     pub awaits_moves: bool,
     /// In an answer: a learner may rejoin this epoch without disconnecting its clients.
@@ -101,8 +103,8 @@ impl Terms {
         w.bool(self.is_mixed);
         w.bool(self.is_behind_expiry);
         Stamp::of(self.identity).put(&mut data);
-        let mut flags =
-            [self.logs_moves, self.has_keeper_writes, self.asks_to_lead, self.awaits_moves, self.takes_back];
+        let third = if usual.len() == QUESTION_BYTES { self.asks_to_lead } else { self.evicts };
+        let mut flags = [self.logs_moves, self.has_keeper_writes, third, self.awaits_moves, self.takes_back];
         flags[shares_touches_index(usual.len())] = self.shares_touches;
         data.extend(flags.map(u8::from));
         if self.priority > 0 && usual.len() == QUESTION_BYTES {
@@ -129,7 +131,7 @@ impl Terms {
             [FLAGS, FLAGS + 1].map(|at| flags.get(at).copied().filter(|_| usual == QUESTION_BYTES).unwrap_or(0));
         let mut flags: [bool; FLAGS] = std::array::from_fn(|at| flags.get(at) == Some(&1));
         let shares_touches = std::mem::take(&mut flags[shares_touches_index(usual)]);
-        let [logs_moves, has_keeper_writes, asks_to_lead, awaits_moves, takes_back] = flags;
+        let [logs_moves, has_keeper_writes, third, awaits_moves, takes_back] = flags;
         Some(Terms {
             age_ms,
             is_mixed,
@@ -137,7 +139,8 @@ impl Terms {
             identity,
             logs_moves,
             has_keeper_writes,
-            asks_to_lead,
+            asks_to_lead: third && usual == QUESTION_BYTES,
+            evicts: third && usual == ANSWER_BYTES,
             awaits_moves,
             takes_back,
             shares_touches,

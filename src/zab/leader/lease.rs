@@ -222,6 +222,7 @@ impl Leader {
             logs_moves: true,
             has_keeper_writes: self.review_keeper_writes(),
             takes_back: true,
+            evicts: true,
             shares_touches: self.lease.relays_touches,
             ..Terms::default()
         };
@@ -234,10 +235,20 @@ impl Leader {
     ///
     /// - The learner waits for that commit itself (`awaits_moves`). It gets the answer at once, with the zxid.
     /// - Any other ringkeeper learner gets the answer after the commit.
-    /// - An Apache learner is answered by [`Leader::answer_in_order`].
-    pub fn answer_when_committed(&mut self, link: LinkId, answer: &Packet, out: &mut Vec<LeaderEffect>) {
+    /// - An Apache learner is answered by [`Leader::answer_in_order`]. But if the client's timeout is not committed yet
+    ///   (`is_raised`), it gets the answer after the commit too.
+    pub fn answer_when_committed(
+        &mut self,
+        link: LinkId,
+        answer: &Packet,
+        is_raised: bool,
+        out: &mut Vec<LeaderEffect>,
+    ) {
         let answer_with_zxid = Packet { zxid: self.last_proposed, ..answer.clone() };
-        match self.learners.get_mut(link).filter(|learner| learner.is_ringkeeper) {
+        match self.learners.get_mut(link).filter(|learner| learner.is_ringkeeper || is_raised) {
+            Some(learner) if !learner.is_ringkeeper => {
+                learner.syncs.queue_answer(self.last_proposed, None, answer.to_bytes())
+            }
             Some(learner) if learner.reports.awaits_moves() => self.learners.send(link, &answer_with_zxid, out),
             Some(learner) => learner.syncs.queue_answer(self.last_proposed, None, answer_with_zxid.to_bytes()),
             None => self.answer_in_order(link, answer, out),

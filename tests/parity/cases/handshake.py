@@ -66,8 +66,10 @@ def ahead(s):
 def renew(s):
     a = s.connect("a", timeout=12000)
     a.create("~/e", flags=wire.EPHEMERAL)
+    a.create("~/later")
     a.drop()
     b = s.connect("b", timeout=15000, session=a.session, password=a.password)
+    s.rebase(b)  # ringkeeper logs the raised timeout, which takes a zxid.
     b.get("~/e")
     b.ephemerals()
     c = s.connect("c", timeout=1, session=a.session, password=a.password)

@@ -360,7 +360,7 @@ impl Stage {
                     self.deeds.on_serving((member, actor.life), actor.client.applied);
                 }
             }
-            ToShard::Lease(_) | ToShard::Opened { .. } | ToShard::MovePending(_) | ToShard::KeeperWrites(_) => {}
+            ToShard::Lease(_) | ToShard::MovePending(_) | ToShard::KeeperWrites(_) => {}
             ToShard::Reset(past) => {
                 actor.client.reset(*past);
             }

@@ -58,13 +58,17 @@ const Some = ({ title, columns, rows, total }) => html`
     ${rows.length > 0 && total > rows.length && html`<p class="foot">And ${count(total - rows.length)} more</p>`}
   <//>`;
 
+// The server limits the wait, according to the session's timeout.
+const END_PATIENCE_MS = 2 ** 31 - 1;
+
 /** @param {{ holdings: Holdings, claims: Claim[], onEnded: () => void, onClose: () => void }} props */
 function End({ holdings: { session, client, ephemeral_total }, claims, onEnded, onClose }) {
   const held = claims.filter(it => it.place < it.holders && !it.is_guess);
   return html`
-    <${Dialog} title="End session ${session}" kind="danger" action="End session" onClose=${onClose} onSubmit=${() => post('end-session', { session }).then(onEnded)}>
+    <${Dialog} title="End session ${session}" kind="danger" action="End session" onClose=${onClose} onSubmit=${() => post('end-session', { session }, END_PATIENCE_MS).then(onEnded)}>
       <p><strong>${plural(ephemeral_total, 'ephemeral')}</strong> will be deleted. ${client && `The client at ${client.host} is told that its session has expired.`}</p>
       ${held.length > 0 && html`<${Table} label="What it holds" columns=${CLAIMS} rows=${held} />`}
+      ${ephemeral_total > 0 && html`<p>The client is disconnected at once. The session ends about one session timeout later, when the client must have noticed. Closing this dialog does not stop that.</p>`}
       <${Notice} tone="warning">A client that is stuck may still act as if it held its locks. Stop it first if you can.<//>
     <//>`;
 }

@@ -9,6 +9,7 @@
 mod admitted;
 mod audit;
 mod capacity;
+mod eviction;
 mod expiry_clock;
 #[cfg(test)]
 mod grid;
@@ -38,8 +39,9 @@ pub use admitted::Admitted;
 use bytes::Bytes;
 use capacity::Capacity;
 pub use capacity::TreeLimit;
+pub use eviction::{EndAt, EvictedFor};
 pub use lineage::{LineageState, Unreadable};
-pub use order::sync_echo;
+pub use order::{asks_for_ephemeral, sync_echo};
 use reaper::Reaper;
 use removals::Removals;
 pub use restoring::Restore;
@@ -205,6 +207,9 @@ impl Core {
     pub fn on_tick(&mut self, now: Now, out: &mut Effects) {
         self.sessions.clock.advance(now.mono);
         self.expire_sessions(self.sessions.clock.confirmed(), now, |_, _| {});
+        if self.await_holders(now, |_, _| {}) {
+            self.send_service_to_shards(out);
+        }
         if !self.restore.is_under_way() {
             self.delete_expired_containers_and_ttls(now);
         }

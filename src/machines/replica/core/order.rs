@@ -15,7 +15,7 @@ use ringkeeper_state::tree::PREFETCHED;
 use ringkeeper_wire::base::{ErrorCode, Id, Now, Origin, SessionId, ShardId, WallMs, Xid, Zxid};
 use ringkeeper_wire::codec::extension::Write;
 use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::{MultiOp, Request};
+use ringkeeper_wire::codec::request::{CreateRequest, MultiOp, Request};
 use ringkeeper_wire::codec::txn::{self, DIGEST_VERSION, Txn, TxnDigest, TxnHeader};
 use ringkeeper_wire::codec::{Malformed, Reader, Writer};
 
@@ -39,6 +39,9 @@ impl Core {
     /// Validates a request and proposes its transaction. `ephemerals` is the error to return if the session may not own
     /// ephemeral znodes.
     pub fn order(&mut self, submit: &Submit, ephemerals: Result<(), ErrorCode>, now: Now) {
+        if self.restore.is_pending() && self.turn_away_new_holder(submit, now) {
+            return;
+        }
         let request = match Request::decode(submit.op, Reader::new(&submit.body)) {
             Ok(request) => request,
             Err(_) if submit.op == OpCode::Multi => return self.order_keeper_multi(submit, ephemerals, now),
@@ -300,4 +303,28 @@ pub fn sync_echo(body: &[u8]) -> Body {
         None => Writer(&mut echo).buffer(None),
     }
     Body::Encoded(echo.into())
+}
+
+/// Whether the request makes an ephemeral with create or create2, alone or in a multi. Apache looks at no other
+/// operation (parity SE-43, SE-45). In a multi, ClickHouse Keeper's `CreateIfNotExists` counts too.
+pub fn asks_for_ephemeral(submit: &Submit) -> bool {
+    match Request::decode(submit.op, Reader::new(&submit.body)) {
+        Ok(Request::Create(create)) => makes_ephemeral(&create),
+        Ok(Request::Multi(ops)) => {
+            ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
+        }
+        // A multi with operations of ClickHouse Keeper has a decoder of its own.
+        Err(_) if submit.op == OpCode::Multi => {
+            let ops = Write::decode_multi(Reader::new(&submit.body)).unwrap_or_default();
+            ops.iter().any(|op| match op {
+                Write::CreateIfNotExists(create) | Write::Plain(MultiOp::Create(create)) => makes_ephemeral(create),
+                _ => false,
+            })
+        }
+        _ => false,
+    }
+}
+
+fn makes_ephemeral(create: &CreateRequest<'_>) -> bool {
+    matches!(create.op, OpCode::Create | OpCode::Create2) && create.is_ephemeral()
 }

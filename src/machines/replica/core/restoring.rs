@@ -1,17 +1,20 @@
 //! Online restore: replaces all data of a running server with an operator's backup.
 //!
 //! ```text
-//!   Over --> Waiting --all that was ordered is committed--> Writing --on disk--> (a member: Spreading) --> Over
+//!   Over --> Evicting --no holder is left--> Waiting --all that was ordered is committed--> Writing
+//!        --on disk--> (a member: Spreading) --> Over
 //! ```
 //!
 //! The replacement on disk is atomic (`lineage.rs`): a restart finds either the old data or the new data. The restored
 //! state gets a zxid above every zxid that a client has seen, here or where the backup was made.
 
-use ringkeeper_state::mail::{AnswerKind, Changes, Service, ToShard};
-use ringkeeper_wire::base::{Epoch, Now, SessionId, ShardId, Xid, Zxid, path};
+use ringkeeper_state::mail::{AnswerKind, Changes, Service, Submit, ToShard};
+use ringkeeper_wire::base::{Epoch, Instant, Now, SessionId, ShardId, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_wire::marks::mark;
+use ringkeeper_wire::phrases::NOT_RESTORED_WITH_HOLDERS;
 
-use super::Core;
+use super::{Core, EvictedFor, asks_for_ephemeral};
 use crate::replica::Effects;
 use crate::replica::recovery::State;
 use crate::replica::restored_epoch::epoch_after_prepared;
@@ -19,6 +22,9 @@ use crate::replica::restored_epoch::epoch_after_prepared;
 pub enum Restore {
     /// No restore is running. Holds the outcome of the last restore, if any.
     Over(Option<Result<Zxid, &'static str>>),
+    /// The backup waits until the sessions that own ephemeral znodes have expired, at most until this expiry time. Other
+    /// clients are still served.
+    Evicting(Box<State>, Instant),
     /// The backup waits until all earlier proposals are committed.
     Waiting(Box<State>),
     /// Memory has the new state. Nothing may be ordered.
@@ -29,8 +35,15 @@ pub enum Restore {
 }
 
 impl Restore {
-    pub fn is_under_way(&self) -> bool {
+    /// Whether a restore has been accepted, and has no outcome yet.
+    #[inline]
+    pub fn is_pending(&self) -> bool {
         !matches!(self, Restore::Over(_))
+    }
+
+    /// Whether a restore has begun to interrupt the service.
+    pub fn is_under_way(&self) -> bool {
+        !matches!(self, Restore::Over(_) | Restore::Evicting(..))
     }
 
     pub fn is_writing(&self) -> bool {
@@ -51,6 +64,47 @@ impl Core {
 
     pub fn send_service_to_shards(&self, out: &mut Effects) {
         out.mail.extend((0..self.settings.shard_count).map(|shard| (ShardId(shard), ToShard::Serve(self.service()))));
+    }
+
+    /// Rule V6: evicts the holders that a restore waits for. Returns true when the last of them has expired.
+    pub fn await_holders(&mut self, now: Now, mut on_evicted: impl FnMut(SessionId, Zxid)) -> bool {
+        let Restore::Evicting(_, deadline) = self.restore else { return false };
+        if self.holders().next().is_none() {
+            if let Restore::Evicting(state, _) = std::mem::replace(&mut self.restore, Restore::Over(None)) {
+                self.restore = Restore::Waiting(state);
+            }
+            return true;
+        }
+        if self.sessions.clock.now() > deadline || self.storage.failed {
+            self.end_restore(Err(NOT_RESTORED_WITH_HOLDERS));
+            return false;
+        }
+        let connected = self.holders().filter(|session| !self.sessions.evicted.contains_key(session));
+        for session in Vec::from_iter(connected.take(self.settings.znodes_at_once)) {
+            self.evict(session, EvictedFor::Restore, now);
+            on_evicted(session, self.zxids.proposed);
+        }
+        false
+    }
+
+    /// Rule V6: if this request would make its session a holder, ends the session and returns true. The restore would
+    /// otherwise have to wait for it too. An error alone would let the session's later writes overtake this one.
+    #[cold]
+    pub(super) fn turn_away_new_holder(&mut self, submit: &Submit, now: Now) -> bool {
+        let is_turned_away = self.sessions.table.contains(submit.session)
+            && self.tree.ephemeral_count_of(submit.session) == 0
+            && asks_for_ephemeral(submit)
+            && mark("a restore admits no new holder");
+        if is_turned_away {
+            self.end_session(submit.session, Xid::default(), AnswerKind::Hangup, now);
+        }
+        is_turned_away
+    }
+
+    /// Records the outcome of a restore. If it has failed, the clients that it has evicted may return.
+    pub fn end_restore(&mut self, outcome: Result<Zxid, &'static str>) {
+        self.restore = Restore::Over(Some(outcome));
+        self.sessions.evicted.retain(|_, eviction| !matches!(eviction.cause, EvictedFor::Restore));
     }
 
     /// Completes an offline restore. `backup restore --data-dir` writes prepared data, which must continue in a new,
@@ -84,7 +138,7 @@ impl Core {
     #[inline]
     pub(super) fn finish_restore(&mut self, out: &mut Effects) {
         if self.restore.is_writing() && self.storage.finish_replacement(out).is_some() {
-            self.restore = Restore::Over(Some(Ok(self.zxids.proposed)));
+            self.end_restore(Ok(self.zxids.proposed));
             self.send_service_to_shards(out);
         }
     }

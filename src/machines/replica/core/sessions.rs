@@ -1,21 +1,23 @@
 //! Creates, reconnects, expires and closes global sessions (parity section 5).
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Connect, Entry};
 use ringkeeper_state::session::{Ended, Owner, SessionIds, SessionTable};
 use ringkeeper_state::tree::EphemeralWalk;
-use ringkeeper_wire::base::{ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid, Zxid};
+use ringkeeper_wire::base::{AuthIds, ErrorCode, Instant, Now, Origin, SessionId, ShardId, Xid, Zxid};
 use ringkeeper_wire::codec::txn::Txn;
+use ringkeeper_wire::marks::mark;
 
+use super::eviction::{EvictedFor, Eviction};
 use super::expiry_clock::ExpiryClock;
 use super::{Admitted, Core, TICK_MS};
 use crate::replica::recovery::State;
 use crate::replica::{Effects, Settings};
 
-/// The cxid of the transaction that records a reconnection. See [`Core::log_move`].
+/// The cxid of the transactions that record a reconnection, a raised timeout or an eviction. See [`Core::log_move`].
 pub const MOVE_XID: Xid = Xid::NOTIFICATION;
 
 impl Core {
@@ -25,7 +27,7 @@ impl Core {
             return;
         }
         self.telemetry.on_request();
-        if self.restore.is_under_way() {
+        if self.restore.is_under_way() || self.sessions.is_evicted(connect.session) {
             return self.answer_now(connect.origin, AnswerKind::Hangup, out);
         }
         if connect.last_zxid_seen > self.zxids.committed {
@@ -45,7 +47,31 @@ impl Core {
             // The session has ended. The client is told that it has expired.
             return self.answer_after_commit(origin, AnswerKind::Refused);
         }
+        self.log_raised_timeout(session, timeout_ms, now);
         self.grant(connect);
+    }
+
+    /// Rule T1: logs the timeout of a reconnection if it is longer than the stored one. ZooKeeper has no transaction
+    /// type for that, but every server replaces the stored timeout when it applies another createSession.
+    pub fn log_raised_timeout(&mut self, session: SessionId, timeout_ms: i32, now: Now) {
+        if self.sessions.table.timeout_ms(session).is_some_and(|stored_ms| stored_ms < timeout_ms)
+            && mark("a raised timeout is logged")
+        {
+            self.save_session_for_undo(self.zxids.proposed.next(), session);
+            self.sessions.table.store_timeout(session, timeout_ms);
+            self.sessions.last_raise = self.zxids.proposed.next();
+            let (zxid, changes) = self.propose(session, MOVE_XID, &Admitted::create_session(timeout_ms), now);
+            self.release_queue.push(Entry { zxid, changes, answer: None });
+        }
+    }
+
+    /// For each session that an uncommitted proposal changes, the timeout from before those proposals.
+    pub fn committed_timeouts_ms(&self) -> BTreeMap<SessionId, i32> {
+        let uncommitted = self.sessions.uncommitted.iter().filter(|(zxid, ..)| *zxid > self.zxids.committed);
+        // Newest first, so that a session's oldest entry stays in the map.
+        let mut timeouts_ms = BTreeMap::new();
+        timeouts_ms.extend(uncommitted.rev().filter_map(|(_, session, previous_ms)| Some((*session, (*previous_ms)?))));
+        timeouts_ms
     }
 
     /// Gives a live session to this connection, and answers the handshake.
@@ -68,7 +94,7 @@ impl Core {
         self.answer_now(origin, AnswerKind::Hangup, out);
     }
 
-    /// Saves the session's state before transaction `zxid` opens or closes it, so that a truncation can restore it.
+    /// Saves the session's state before transaction `zxid` changes it, so that a truncation can restore it.
     pub fn save_session_for_undo(&mut self, zxid: Zxid, session: SessionId) {
         // Only a member of an ensemble keeps proposals, and only its log can be truncated.
         if self.proposals.are_replicated {
@@ -118,12 +144,16 @@ impl Core {
     pub fn end_session(&mut self, session: SessionId, cxid: Xid, answer: AnswerKind, now: Now) {
         let txn = self.list_ephemerals(session).unwrap_or_else(Admitted::close_session);
         self.save_session_for_undo(self.zxids.proposed.next(), session);
-        let owner = self.sessions.table.close(session).and_then(Owner::conn);
-        if let Some(ended) = &mut self.sessions.ended {
-            ended.note(session);
-        }
+        let owner = self.sessions.close(session);
         let (zxid, changes) = self.propose(session, cxid, &txn, now);
         self.release_queue.push(Entry { zxid, changes, answer: owner.map(|to| Answer { to, kind: answer }) });
+    }
+
+    /// Ends a session at the request of someone other than its local connection, and closes that connection.
+    pub fn end_session_for(&mut self, session: SessionId, cxid: Xid, ids: &AuthIds, now: Now) {
+        self.end_session(session, cxid, AnswerKind::Hangup, now);
+        // Record `ids` as the author of the closeSession, for `ringkeeper history`.
+        self.writers.on_ordered(session, self.zxids.proposed, ids, &self.settings.rules.auth);
     }
 
     /// A closeSession that lists the session's ephemerals; `None` if that is disabled, or the list is too long.
@@ -156,11 +186,21 @@ impl Core {
             && let Some(session) = self.sessions.table.next_expired(through)
         {
             znode_budget = znode_budget.saturating_sub(1 + self.tree.ephemeral_count_of(session));
-            self.telemetry.metrics.count(Counter::StaleSessionsExpired);
-            if let Some(left_out) = self.telemetry.log_throttle.allow(now.mono) {
-                tracing::info!(%session, left_out, "session expired: its client was silent for the session timeout");
+            match self.sessions.evicted.get(&session).map(|eviction| eviction.cause.clone()) {
+                Some(EvictedFor::Operator(Some(by))) => self.end_session_for(session, Xid::default(), &by, now),
+                Some(_) => self.end_session(session, Xid::default(), AnswerKind::Hangup, now),
+                None => {
+                    self.telemetry.metrics.count(Counter::StaleSessionsExpired);
+                    if let Some(left_out) = self.telemetry.log_throttle.allow(now.mono) {
+                        tracing::info!(
+                            %session,
+                            left_out,
+                            "session expired: its client was silent for the session timeout"
+                        );
+                    }
+                    self.end_session(session, Xid::default(), AnswerKind::Hangup, now);
+                }
             }
-            self.end_session(session, Xid::default(), AnswerKind::Hangup, now);
             on_expired(session, self.zxids.proposed);
         }
     }
@@ -172,8 +212,12 @@ pub struct Sessions {
     pub table: SessionTable,
     /// The recently ended sessions. `None` if local sessions are disabled.
     pub ended: Option<Ended>,
-    /// The undo log for truncation, in zxid order. Has each proposal that opens or ends a session, with the session's
-    /// previous timeout (`None` if it did not exist). Always empty on a standalone server.
+    /// The sessions that get no new connection, so that they expire. Each of them is in `table`.
+    pub evicted: BTreeMap<SessionId, Eviction>,
+    /// The last proposal with which this server has raised a timeout.
+    pub last_raise: Zxid,
+    /// The undo log for truncation, in zxid order. Has each proposal that opens or ends a session or raises its timeout,
+    /// with the session's previous timeout (`None` if it did not exist). Always empty on a standalone server.
     pub uncommitted: VecDeque<(Zxid, SessionId, Option<i32>)>,
     /// The generator of session ids. It is kept when the data is replaced, so that no id is reused.
     pub ids: SessionIds,
@@ -197,6 +241,8 @@ impl Sessions {
         Sessions {
             table: session_table_of(state, settings.tick_ms, &clock),
             ended: None,
+            evicted: BTreeMap::new(),
+            last_raise: Zxid::ZERO,
             uncommitted: VecDeque::new(),
             ids,
             clock,
@@ -207,8 +253,23 @@ impl Sessions {
     pub fn adopt(&mut self, state: &State, tick_ms: u64) {
         self.table = session_table_of(state, tick_ms, &self.clock);
         self.uncommitted.clear();
+        self.evicted.clear();
         // Keep the generator: clients may still hold ids that were issued before the data was replaced.
         self.ids.note_all(&state.highest_ids);
+    }
+
+    /// Forgets a session whose closeSession is being logged. Returns its connection, if that is on this server.
+    pub fn close(&mut self, session: SessionId) -> Option<Origin> {
+        self.evicted.remove(&session);
+        if let Some(ended) = &mut self.ended {
+            ended.note(session);
+        }
+        self.table.close(session).and_then(Owner::conn)
+    }
+
+    #[inline]
+    pub fn is_evicted(&self, session: SessionId) -> bool {
+        self.evicted.contains_key(&session) && mark("an evicted client stays out")
     }
 
     /// An id that no live session has, whichever server issued it.

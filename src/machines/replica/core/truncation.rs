@@ -99,6 +99,7 @@ impl Core {
             timeouts_ms.extend(previous_timeout_ms.map(|ms| (session, ms)));
         }
         timeouts_ms.into_iter().for_each(|(session, ms)| sessions.table.open(session, ms, sessions.clock.now()));
+        sessions.evicted.retain(|_, eviction| eviction.zxid <= self.zxids.proposed);
         let mut truncated = Vec::new();
         for (session, opened_ms) in old_table.iter() {
             let Some(origin) =

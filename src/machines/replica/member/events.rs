@@ -21,7 +21,7 @@ use super::role::{Master, Role, RoleExit};
 use super::steps::{Step, Steps};
 use super::write_path::{count_acks, on_durable};
 use super::{keeper, writers};
-use crate::replica::core::Core;
+use crate::replica::core::{Core, EndAt};
 use crate::replica::room::RoomNews;
 use crate::replica::{Effects, Ending, PeerEffect, PeerNews, PeerPort, ReloadResult, Rewound, StretchNews};
 
@@ -218,8 +218,8 @@ impl Member {
     }
 
     /// See [`Replica::end_session`](crate::replica::Replica::end_session).
-    pub fn on_end_session(&mut self, session: SessionId, by: &AuthIds, turn: &mut Turn<'_>) -> Ending {
-        self.handle(turn, |member, cx| member.end_session(session, by, cx))
+    pub fn on_end_session(&mut self, session: SessionId, by: &AuthIds, end_at: EndAt, turn: &mut Turn<'_>) -> Ending {
+        self.handle(turn, |member, cx| member.end_session(session, by, end_at, cx))
     }
 
     /// Takes the next step of an orderly stop. Returns whether the server may stop now; see

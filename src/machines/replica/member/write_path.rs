@@ -45,10 +45,12 @@ use super::events::Context;
 use super::handlers::{FollowHandler, LeadHandler};
 use super::leader::answer_when_confirmed;
 use super::leader::learner_sync::LearnerSync;
+use super::leader::sessions::end_as_leader;
 use super::learner::digests::DigestCheck;
 use super::role::{Master, Role, RoleExit};
 use super::writers;
-use crate::replica::core::{Admitted, Core, LineageState, MOVE_XID};
+use crate::replica::core::{Admitted, Core, EvictedFor, LineageState, MOVE_XID};
+use crate::replica::end_session::asked_by_operator;
 
 impl Member {
     /// (1) A request of a client of this server.
@@ -126,6 +128,7 @@ impl LeadHandler<'_> {
     pub fn on_forwarded(&mut self, link: LinkId, request: Forwarded, ids: AuthIds, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         let now = cx.now;
+        let operators_wish = asked_by_operator(&request, &ids);
         let Forwarded { session, cxid, op, body } = request;
         let Some(op) = OpCode::from_i32(op) else {
             tracing::warn!(code = "RK3106", %session, op, "a learner forwarded an unknown operation: refused");
@@ -149,15 +152,21 @@ impl LeadHandler<'_> {
             return core.refuse(&submit, ErrorCode::SessionMoved, now);
         }
         // The request restarts the session's timeout. Apache waits for the learner's next ping, which may be too late.
-        let reported_timeout_ms = None;
-        core.sessions.table.vouch(session, core.sessions.clock.now(), reported_timeout_ms);
+        // For an evicted session only the reports count, which `on_learner_touches` filters.
+        if operators_wish.is_none() && !core.sessions.is_evicted(session) {
+            let reported_timeout_ms = None;
+            core.sessions.table.vouch(session, core.sessions.clock.now(), reported_timeout_ms);
+        }
         match op {
             OpCode::Sync => {
                 Master::Leader(self.leader).send_proposals(cx); // The answer must come after the proposals before it.
                 cx.steps.leader(|out| self.leader.sync(link, out));
             }
             OpCode::CreateSession => open_learners_session(link, &submit, cx),
-            OpCode::CloseSession if is_alive => self.close_learners_session(link, &submit, cx),
+            OpCode::CloseSession if is_alive => match operators_wish {
+                Some(end_at) => end_as_leader(session, &submit.ids, end_at, self.leader, cx),
+                None => self.close_learners_session(link, &submit, cx),
+            },
             OpCode::CloseSession => core.refuse(&submit, ErrorCode::SessionExpired, now),
             _ => match self.claim_for_learner(session, is_alive, link, core) {
                 Ok(()) => {
@@ -194,7 +203,7 @@ impl LeadHandler<'_> {
         }
     }
 
-    /// (4) A learner ends a session: for its client, for the operator, or because it has expired there.
+    /// (4) A learner ends a session: for its client, or because it has expired there.
     fn close_learners_session(&mut self, link: LinkId, close: &Submit, cx: &mut Context<'_>) {
         let session = close.session;
         let is_connected_elsewhere =
@@ -310,6 +319,13 @@ impl FollowHandler<'_> {
         // What the transaction changes beside the tree: sessions, and the list of servers.
         let mut upgraded = None;
         match *txn {
+            // Rule T1: a reconnection has raised the session's timeout.
+            Txn::CreateSession { timeout_ms }
+                if header.cxid == MOVE_XID && cx.core.sessions.table.contains(header.session) =>
+            {
+                cx.core.save_session_for_undo(zxid, header.session);
+                cx.core.sessions.table.store_timeout(header.session, timeout_ms);
+            }
             Txn::CreateSession { timeout_ms } => {
                 self.on_session_opened(header, timeout_ms, answer.as_ref(), cx);
                 upgraded = self.clients.finish_upgrade(header.session, cx.core).then_some(header.session);
@@ -323,6 +339,10 @@ impl FollowHandler<'_> {
             // Rule O2: the leader logs each reconnection of a session, in the form of this error.
             Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionMoved.code() => {
                 answer = self.on_session_moved(header, cx.core).or(answer);
+            }
+            // Rule V4: the leader has evicted the session.
+            Txn::Error { code } if header.cxid == MOVE_XID && code == ErrorCode::SessionExpired.code() => {
+                cx.core.note_eviction(header.session, zxid, EvictedFor::Operator(None));
             }
             // An error with cxid 0 may be the leader's refusal of a createSession that an observer has requested.
             Txn::Error { .. } if header.cxid.0 == 0 => _ = self.following.take_session_requester(header.session),

@@ -178,7 +178,8 @@ fn a_lease_is_renewed_while_a_sync_waits_for_the_disk() {
     rig.receive(link, &Terms::default().question());
     assert_eq!(
         rig.sent(link),
-        [Terms { logs_moves: true, has_keeper_writes: true, takes_back: true, ..Terms::default() }.answer()]
+        [Terms { logs_moves: true, has_keeper_writes: true, takes_back: true, evicts: true, ..Terms::default() }
+            .answer()]
     );
 }
 

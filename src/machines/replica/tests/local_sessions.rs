@@ -182,16 +182,16 @@ fn an_upgraded_session_lives_as_long_as_its_client_moves_and_ends_with_its_ephem
     }
 }
 
-/// The logged timeout is the session's original timeout. Expiry uses the timeout of the current connection.
+/// Rule T3: the log and expiry both use the timeout that the client has raised before the upgrade.
 #[test]
-fn an_upgrade_keeps_both_timeouts() {
+fn an_upgrade_logs_a_raised_timeout() {
     for at in [FOLLOWER, LEADER] {
         let mut members = Members::serving(locals);
         let first = members.client(at, 1, 400);
         let again = members.connect(at, 2, first.1, 1500);
         members.submit(at, (again, first.1), 1, OpCode::Create, create("/e", 1));
         members.run(300);
-        assert_eq!(members.replicas[LEADER].core.sessions.table.timeout_ms(first.1), Some(400));
+        assert_eq!(members.replicas[LEADER].core.sessions.table.timeout_ms(first.1), Some(1500));
         assert_eq!(members.replicas[at].core.sessions.table.live_timeout_ms(first.1), Some(1500));
         members.alive[at].clear();
         members.run(1000);

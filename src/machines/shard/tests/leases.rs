@@ -73,18 +73,6 @@ fn a_silent_client_keeps_its_connection_until_it_speaks_too_late() {
 }
 
 #[test]
-fn a_later_leader_goes_by_the_timeout_that_the_session_was_opened_with() {
-    let mut rig = member();
-    let conn = rig.accept();
-    rig.send(conn, &handshake(SessionId::NONE, &[0; 16], 10_000));
-    rig.shard.on_mail(ToShard::Opened { conn, timeout_ms: 500 }, rig.now, &mut rig.out);
-    rig.grant(conn);
-    assert_eq!(rig.output(conn).len(), 41);
-    rig.pass_ms(490);
-    assert!(!is_answered(&mut rig, conn));
-}
-
-#[test]
 fn nobody_is_granted_a_session_on_an_old_lease_or_left_waiting() {
     let mut rig = member();
     rig.pass_ms(5_000);
@@ -188,7 +176,7 @@ fn a_stalled_shard_closes_nothing_before_it_has_read_its_newest_lease() {
 fn a_short_session_needs_its_time_for_finding_another_member() {
     let mut rig = member();
     let conn = rig.connect();
-    rig.shard.on_mail(ToShard::Opened { conn, timeout_ms: 4_000 }, rig.now, &mut rig.out);
+    rig.shard.clients.conns.get_mut(conn).unwrap().timeout_ms = 4_000;
     rig.pass_ms(3_300);
     renew(&mut rig);
     assert!(is_answered(&mut rig, conn));

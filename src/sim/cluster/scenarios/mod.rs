@@ -11,6 +11,7 @@
 mod access;
 mod disks;
 mod elections;
+mod evictions;
 mod graphs;
 mod hiccups;
 mod history;

@@ -10,6 +10,7 @@ use super::*;
 use crate::client::ClientState;
 use crate::cluster::hiccups::Hiccup;
 use crate::cluster::peers::{ELECTION_PORT, QUORUM_PORT, host};
+use crate::failure::violation;
 use crate::protocol::Op;
 
 fn watch() -> Op {
@@ -172,32 +173,66 @@ fn a_holder_dies_after_a_voter_was_added() {
 }
 
 /// A client raises its timeout to 11 s and disconnects. Repeated handovers must not keep its session beyond 13 s.
-/// Without the marked branch, invariant 63 fails (a dead client's session ends in bounded time).
 #[test]
 fn a_holder_raises_its_timeout_and_dies_at_the_leader() {
-    scenario(&fault_free_plan(), "a closed connection claims no timeout", Invariant(63), |s| {
-        connect_when_stable(s, 0)?;
-        s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
-        s.disconnect_client(CLIENT);
-        s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
-    });
+    for seed in seeds() {
+        assert_no_violation(run_script(seed, &fault_free_plan(), &|s| {
+            connect_when_stable(s, 0)?;
+            s.connect_with_timeout(s.roles::<1>()[0], 11_000)?;
+            s.disconnect_client(CLIENT);
+            s.must_expire_across_elections(13_000_000, |s, leader| s.hand_over(leader, None).map(drop))
+        }));
+    }
 }
 
 /// A client raises its timeout from 10 s to 40 s, and the leader then hangs. The next leader must honour the longer
-/// timeout.
+/// timeout, even if both followers restart, with or without a snapshot.
 /// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
 #[test]
 fn a_holder_raises_its_timeout_at_a_leader_that_pauses() {
-    scenario(&fault_free_plan(), "a raised timeout outlives its leader", Invariant(49), |s| {
+    let story = |s: &mut Script, restarts: bool, snapshots: bool| {
         connect_when_stable(s, 0)?;
-        let [leader] = s.roles();
+        let [leader, first, second] = s.roles();
         s.connect_with_timeout(leader, 40_000)?;
         s.request(Op::Ping)?;
         let session = s.clients[CLIENT].session;
+        if snapshots {
+            s.snapshot(first)?;
+            s.snapshot(second)?;
+        }
         s.pause_ms(leader, 60_000);
-        s.wait_ms(27_000)?;
+        if restarts {
+            s.restart(first)?;
+            s.restart(second)?;
+        }
+        s.wait_ms(39_000)?;
         s.until_or_violate(&[49], "the session lives", |s| s.ground_truth.commits.model.session(session).is_some())
-    });
+    };
+    assert_no_violation(run_script(1, &fault_free_plan(), &|s| story(s, false, false)));
+    for snapshots in [false, true] {
+        scenario(&fault_free_plan(), "a raised timeout is logged", Invariant(49), |s| story(s, true, snapshots));
+    }
+}
+
+/// A client raises its timeout while the disks are slow. It must not be granted that timeout before the commit.
+/// Without the marked branch, invariant 49 fails (no session expires while its client feels connected).
+#[test]
+fn a_holder_raises_its_timeout_while_the_disks_are_slow() {
+    for home in 0..2 {
+        scenario(&fault_free_plan(), "a grant waits for its timeout", Invariant(49), |s| {
+            connect_when_stable(s, 0)?;
+            s.slow_down_all_disks_ms(1_000);
+            let (member, session) = (s.roles::<2>()[home], s.clients[CLIENT].session);
+            // The second handshake finds the timeout raised already, but only by a proposal.
+            s.start_handshake(member, 40_000)?;
+            s.wait_ms(20)?;
+            s.connect_with_timeout(member, 40_000)?;
+            match s.ground_truth.commits.model.session(session) {
+                Some(40_000) => Ok(()),
+                committed => Err(violation!([49], "40 s are granted, but {committed:?} ms are committed")),
+            }
+        });
+    }
 }
 
 /// Leadership is handed over 40 times in quick succession. A follower must keep answering a client with a 4 s timeout.

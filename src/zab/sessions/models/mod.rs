@@ -6,6 +6,7 @@
 mod belief;
 mod bound;
 mod early_commit;
+mod eviction;
 mod hand_over;
 mod live_client;
 mod order;

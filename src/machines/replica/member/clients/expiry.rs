@@ -90,15 +90,10 @@ impl Expiry {
             let is_on_open_link = matches!(owner, Some(Owner::Learner(link)) if learners.has(link));
             if !is_on_open_link {
                 // Rule E2: the client's member is unknown or disconnected, and may have served it under an earlier
-                // leader. Count the silence only from when that must have ended. The client may also have reconnected
-                // with a longer timeout back then, so use the longest timeout on record.
+                // leader. Count the silence only from when that must have ended. A leader of an earlier release may also
+                // have granted a longer timeout than it has logged, so use the longest timeout on record.
                 silent_ms = silent_ms.min(cx.now.mono.millis_since(self.earlier_leader_until));
-                if let Some(raised_ms) = touches.longest_timeout_ms(session)
-                    && raised_ms > timeout_ms
-                    && mark("a raised timeout outlives its leader")
-                {
-                    timeout_ms = raised_ms;
-                }
+                timeout_ms = timeout_ms.max(touches.longest_timeout_ms(session).unwrap_or(0));
             }
             // `earliest_expiry` adds the timeout to the last time at which the client may have been answered. It takes
             // points in time, so let now be 0. Then 300 ms ago is -300.

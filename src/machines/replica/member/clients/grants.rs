@@ -101,7 +101,14 @@ impl Grants {
         if due.is_empty() {
             return;
         }
-        let grants = cx.core.release_queue.answers().filter(|answer| matches!(answer.kind, AnswerKind::Granted { .. }));
+        // Rule T2: a grant of a raised timeout must wait for the commit.
+        let committed_ms = cx.core.committed_timeouts_ms();
+        let grants = cx.core.release_queue.answers().filter(|answer| match answer.kind {
+            AnswerKind::Granted { session, timeout_ms } => {
+                committed_ms.get(&session).is_none_or(|ms| timeout_ms <= *ms) || !mark("a grant waits for its timeout")
+            }
+            _ => false,
+        });
         let copies: Vec<_> = grants.filter(|answer| due.contains(&answer.to)).cloned().collect();
         for answer in copies {
             if mark("reads wait for the move") {

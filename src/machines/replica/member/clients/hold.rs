@@ -96,10 +96,7 @@ impl Member {
         // If the last leader logged no moves, mark all remaining connections, so that the next election closes them.
         self.clients.moves.suspect_all_if_moves_were_missed(cx.core);
         if let Role::Following(following) = &mut self.role {
-            // Report the recently active sessions to the leader again. A client may also have reconnected with a longer
-            // timeout, which is not in the log. In a new epoch, report those sessions too, even if idle.
-            let has_unknown_timeout = |origin| epoch != hold.lost && self.clients.raised_timeouts.contains(&origin);
-            self.clients.leases.resend_touches(following, has_unknown_timeout, cx.core);
+            self.clients.leases.resend_touches(following, cx.core);
         }
         // Rule O5: resubmit the requests that are not in the leader's log, in order, before those queued during the
         // hold.

@@ -32,7 +32,7 @@
 use std::collections::VecDeque;
 
 use ringkeeper_state::mail::{AnswerKind, Lease, Service, ToShard};
-use ringkeeper_wire::base::{Instant, LinkId, Origin, ServerId, SessionId, ShardId, limits};
+use ringkeeper_wire::base::{Instant, LinkId, ServerId, SessionId, ShardId, limits};
 use ringkeeper_wire::codec::lease::Terms;
 use ringkeeper_wire::codec::stamp::Identity;
 use ringkeeper_wire::marks::mark;
@@ -338,17 +338,13 @@ impl Leases {
         }
     }
 
-    /// After a learner rejoins with its clients, reports two kinds of session to the leader again:
-    ///
-    /// - Sessions with a touch that a quorum may lack.
-    /// - Sessions whose connection has negotiated a longer timeout than the log shows.
-    ///
-    /// The others are left out, because a report restarts the timeout even if the client is dead.
-    pub fn resend_touches(&self, following: &mut Following, has_raised_timeout: impl Fn(Origin) -> bool, core: &Core) {
+    /// After a learner rejoins with its clients, reports again the sessions with a touch that a quorum may lack. The
+    /// others are left out, because a report restarts the timeout even if the client is dead.
+    pub fn resend_touches(&self, following: &mut Following, core: &Core) {
         let since = self.at_quorum_through.iter().copied().fold(self.quorum_confirmed_at, Instant::min);
         for (session, _) in core.sessions.table.iter() {
-            let Some(connection) = core.sessions.connection_of(session) else { continue };
-            let is_due = has_raised_timeout(connection) || self.touches.may_be_touched_since(session, since);
+            let is_due =
+                core.sessions.connection_of(session).is_some() && self.touches.may_be_touched_since(session, since);
             if is_due && let Some(timeout_ms) = core.sessions.table.live_timeout_ms(session) {
                 following.touch([(session, timeout_ms)]);
             }

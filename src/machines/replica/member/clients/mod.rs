@@ -14,11 +14,9 @@ mod routing;
 pub mod sessions;
 mod shutdown;
 
-use std::collections::BTreeSet;
-
 use ringkeeper_state::mail::{Service, ToShard};
 use ringkeeper_state::session::LocalSessions;
-use ringkeeper_wire::base::{Instant, Origin, ServerId, SessionId, ShardId};
+use ringkeeper_wire::base::{Instant, ServerId, SessionId, ShardId};
 use ringkeeper_zab::sessions::Hold;
 use ringkeeper_zab::{Leader, View};
 
@@ -57,9 +55,6 @@ pub struct Clients {
     service: Service,
     /// Whether the shards advertise ClickHouse Keeper's write operations. Equals the value last sent to them.
     has_keeper_writes: bool,
-    /// The open connections that negotiated a longer timeout than their session was created with. Empty unless
-    /// `service` is `Everybody`.
-    raised_timeouts: BTreeSet<Origin>,
     /// Sessions that only this member knows.
     local: LocalSessions,
     /// Set once the server is about to stop, and never cleared.
@@ -80,17 +75,12 @@ impl Clients {
             me: settings.me,
             service: Service::Nobody,
             has_keeper_writes: false,
-            raised_timeouts: BTreeSet::new(),
             local: LocalSessions::new(settings.tick_ms),
             shutdown: None,
         }
     }
 
     pub fn service(&self) -> Service {
-        debug_assert!(
-            self.service == Service::Everybody || self.raised_timeouts.is_empty(),
-            "raised timeouts end with their connections"
-        );
         self.service
     }
 
@@ -105,7 +95,6 @@ impl Clients {
         }
         self.service = service;
         self.local.clear();
-        self.raised_timeouts.clear();
         if service == Service::Everybody {
             // Bring the shards up to date before they accept clients.
             cx.core.send_commits_to_shards(cx.out);
@@ -168,7 +157,14 @@ impl Clients {
     }
 
     /// A learner of this server reports that these sessions are alive, each with its timeout.
-    pub fn on_learner_touches(&mut self, sessions: Vec<(SessionId, i32)>, role: &mut Role, cx: &mut Context<'_>) {
+    pub fn on_learner_touches(&mut self, mut sessions: Vec<(SessionId, i32)>, role: &mut Role, cx: &mut Context<'_>) {
+        // An Apache member keeps serving an evicted session. Its reports would keep that session alive forever.
+        if let Role::Leading(leader) = role
+            && !cx.core.sessions.evicted.is_empty()
+            && self.expiry.reporter.is_some_and(|link| leader.learners().is_mixed(link))
+        {
+            sessions.retain(|(session, _)| !cx.core.sessions.is_evicted(*session));
+        }
         for &(session, timeout_ms) in &sessions {
             if cx.core.sessions.table.contains(session) {
                 self.leases.touches.touch(session, timeout_ms, cx.now.mono);

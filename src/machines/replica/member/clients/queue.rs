@@ -9,6 +9,7 @@ use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::MasterEffect;
 
 use super::requests::{Handshake, Request, Requester, State, UPGRADE_ORIGIN, is_barrier};
+use crate::replica::end_session::asked_by_operator;
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::create_session_timeout_ms;
@@ -53,7 +54,9 @@ impl Queued {
     /// request of this member's own clients, because the shards report those touches.
     fn touch(&self) -> Option<(SessionId, Option<i32>)> {
         match self {
-            Queued::Forwarded(_, MasterEffect::Request { request, .. }) => Some((request.session, None)),
+            Queued::Forwarded(_, MasterEffect::Request { request, ids, .. }) => {
+                asked_by_operator(request, ids).is_none().then_some((request.session, None))
+            }
             Queued::Forwarded(_, MasterEffect::Revalidate { session, timeout_ms, .. })
             | Queued::Mail(ToReplica::Connect(Connect { session, timeout_ms, .. })) => {
                 Some((*session, Some(*timeout_ms)))
@@ -97,6 +100,7 @@ impl Member {
         if self.role.leads()
             && let Some((session, handshake_timeout_ms)) = request.touch()
             && sessions.table.contains(session)
+            && !sessions.is_evicted(session)
             && mark("a queued request is a touch")
         {
             sessions.table.vouch(session, sessions.clock.now(), handshake_timeout_ms);

@@ -1,19 +1,19 @@
 //! Dispatches the shards' messages, session expiry and shutdown to the code for the member's current role.
 
-use bytes::Bytes;
 use ringkeeper_state::mail::{AnswerKind, Connect, Service, ToReplica};
-use ringkeeper_wire::base::{AuthIds, SessionId, Xid};
-use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::peer::Forwarded;
+use ringkeeper_wire::base::{AuthIds, SessionId};
+use ringkeeper_zab::sessions::Ability;
 
 use super::queue::Queued;
 use super::requests::{Request, State};
 use super::sessions::disconnect;
 use super::shutdown::Shutdown;
 use crate::replica::Ending;
-use crate::replica::core::OrderedBy;
+use crate::replica::core::{EndAt, OrderedBy};
+use crate::replica::end_session::operators_request;
 use crate::replica::member::Member;
 use crate::replica::member::events::Context;
+use crate::replica::member::leader::sessions::end_as_leader;
 use crate::replica::member::role::Role;
 
 impl Member {
@@ -84,8 +84,6 @@ impl Member {
         if let Some(mut handler) = self.follow_handler() {
             handler.request_lease_when_due(cx);
         }
-        // If the client asks for a longer timeout than its session was created with, its shard needs the original one.
-        self.clients.send_original_timeout_to_shard(&connect, cx);
         let is_local = self.clients.connect_locally(&connect, &self.role, &self.ensemble.settings, cx);
         if is_local {
             return;
@@ -113,12 +111,21 @@ impl Member {
         self.clients.expire_local_sessions(&self.role, cx);
         if let Some(leader) = self.role.established_leader() {
             self.clients.expiry.expire(&mut self.clients.leases.touches, leader, &self.ensemble.settings, cx);
+            // Rule L7: leases list the evicted sessions too.
+            cx.core.repeat_evictions(cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
+            cx.core.await_holders(cx.now, |session, zxid| leader.note_expiry_of(session, zxid));
         }
     }
 
     /// Ends a session for the operator. A learner forwards a closeSession, as an Apache learner does for an expiry, and
     /// does not track that request.
-    pub(in super::super) fn end_session(&mut self, session: SessionId, by: &AuthIds, cx: &mut Context<'_>) -> Ending {
+    pub(in super::super) fn end_session(
+        &mut self,
+        session: SessionId,
+        by: &AuthIds,
+        end_at: EndAt,
+        cx: &mut Context<'_>,
+    ) -> Ending {
         self.order_parked_reconfig_of(session, cx);
         if !self.role.is_in_epoch() || self.epoch_change.is_planned() || self.clients.local().is_upgrading(session) {
             return Ending::NotNow;
@@ -130,14 +137,16 @@ impl Member {
         let ending = cx.core.ending_of(session);
         match (&ending, &mut self.role) {
             (Ending::Begun { .. }, Role::Leading(leader)) => {
-                cx.core.end_session_for(session, Xid::default(), by, cx.now);
-                // List the session in the next leases, so that the client's member stops serving it.
-                leader.note_expiry_of(session, cx.core.zxids.proposed);
+                end_as_leader(session, by, end_at, leader, cx);
             }
-            (Ending::Begun { .. }, Role::Following(following)) => {
-                let op = OpCode::CloseSession.code();
-                let request = Forwarded { session, cxid: Xid::default(), op, body: Bytes::new() };
-                cx.steps.learner(|out| following.learner.forward(&request, by, out));
+            (Ending::Begun { ephemerals }, Role::Following(following)) => {
+                // Rule V5. The leader's first lease shows what it supports.
+                let learner = &mut following.learner;
+                if *ephemerals > 0 && end_at == EndAt::Expiry && !learner.terms().is_some_and(|terms| terms.evicts) {
+                    let is_known = learner.leader_ability() != Ability::Unknown;
+                    return if is_known { Ending::LeaderCannotWait } else { Ending::NotNow };
+                }
+                cx.steps.learner(|out| learner.forward(&operators_request(session, end_at), by, out));
             }
             _ => {}
         }

@@ -12,20 +12,16 @@
 //! Source: ZK: QuorumZooKeeperServer.checkUpgradeSession, LearnerSessionTracker, LeaderSessionTracker.
 
 use ringkeeper_state::mail::metrics::Counter;
-use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit, ToShard};
+use ringkeeper_state::mail::{AnswerKind, Body, Connect, Entry, Service, Submit};
 use ringkeeper_state::session::{LocalSessions, Owner};
 use ringkeeper_wire::base::{ErrorCode, Instant, Origin, SessionId, Xid};
-use ringkeeper_wire::codec::extension::Write;
-use ringkeeper_wire::codec::opcode::OpCode;
-use ringkeeper_wire::codec::request::{CreateRequest, MultiOp};
-use ringkeeper_wire::codec::{Reader, Writer, request};
-use ringkeeper_wire::marks::mark;
+use ringkeeper_wire::codec::Writer;
 
 use super::Clients;
 use super::requests::{Request, Requester, State, UPGRADE_ORIGIN};
 use crate::replica::EnsembleSettings;
 use crate::replica::core::truncation::TruncatedSession;
-use crate::replica::core::{Admitted, Core};
+use crate::replica::core::{Admitted, Core, asks_for_ephemeral};
 use crate::replica::member::events::Context;
 use crate::replica::member::learner::forwarding::create_session_request;
 use crate::replica::member::role::Role;
@@ -39,17 +35,6 @@ impl Clients {
     #[inline]
     pub fn connection_of(&self, session: SessionId, core: &Core) -> Option<Origin> {
         core.sessions.connection_of(session).or_else(|| self.local.owner(session))
-    }
-
-    /// Tells the shard the session's original timeout if the client asks for a longer one. Only the original timeout is
-    /// in the log, so a new leader would not know the longer one.
-    pub fn send_original_timeout_to_shard(&mut self, connect: &Connect, cx: &mut Context<'_>) {
-        let Connect { origin, session, .. } = *connect;
-        let opened_ms = cx.core.sessions.table.timeout_ms(session).or_else(|| self.local.opened_ms(session));
-        if let Some(timeout_ms) = opened_ms.filter(|opened_ms| *opened_ms < connect.timeout_ms) {
-            self.raised_timeouts.insert(origin);
-            cx.out.mail.push((origin.shard, ToShard::Opened { conn: origin.conn, timeout_ms }));
-        }
     }
 
     /// Answers a handshake for a local session, or delays it if the session is upgrading. Returns false, and does
@@ -88,9 +73,6 @@ impl Clients {
     /// Handles a closed connection. Its session stays alive until it expires, so that the client can reconnect.
     pub fn on_gone(&mut self, session: SessionId, origin: Origin, role: &Role, core: &mut Core) {
         self.local.release(session, origin);
-        if self.raised_timeouts.contains(&origin) && mark("a closed connection claims no timeout") {
-            self.raised_timeouts.remove(&origin);
-        }
         // A leader or observer master keeps the owner until the session is renewed, so that it can refuse a late
         // request from the client's previous member.
         if !role.orders_writes() && !role.is_observer_master() {
@@ -264,28 +246,4 @@ pub fn disconnect(origin: Origin, role: &Role, cx: &mut Context<'_>) {
     } else {
         cx.core.answer_now(origin, AnswerKind::Hangup, cx.out);
     }
-}
-
-/// Whether the request makes an ephemeral with create or create2, alone or in a multi. Apache looks at no other
-/// operation (parity SE-43, SE-45). In a multi, ClickHouse Keeper's `CreateIfNotExists` counts too.
-fn asks_for_ephemeral(submit: &Submit) -> bool {
-    match request::Request::decode(submit.op, Reader::new(&submit.body)) {
-        Ok(request::Request::Create(create)) => makes_ephemeral(&create),
-        Ok(request::Request::Multi(ops)) => {
-            ops.iter().any(|op| matches!(op, MultiOp::Create(create) if makes_ephemeral(create)))
-        }
-        // A multi with operations of ClickHouse Keeper has a decoder of its own.
-        Err(_) if submit.op == OpCode::Multi => {
-            let ops = Write::decode_multi(Reader::new(&submit.body)).unwrap_or_default();
-            ops.iter().any(|op| match op {
-                Write::CreateIfNotExists(create) | Write::Plain(MultiOp::Create(create)) => makes_ephemeral(create),
-                _ => false,
-            })
-        }
-        _ => false,
-    }
-}
-
-fn makes_ephemeral(create: &CreateRequest<'_>) -> bool {
-    matches!(create.op, OpCode::Create | OpCode::Create2) && create.is_ephemeral()
 }

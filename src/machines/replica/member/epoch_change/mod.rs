@@ -50,7 +50,7 @@ impl Member {
     /// Called at the end of a turn. Plans an epoch if a backup waits to be restored. If an epoch is planned, ends the
     /// old epoch once everything in it is committed.
     pub(super) fn continue_epoch_change(&mut self, cx: &mut Context<'_>) {
-        if cx.core.restore.is_under_way() {
+        if cx.core.restore.is_pending() {
             restore::note_outcome(&self.role, &self.epoch_change, cx.core);
             if restore::needs_new_epoch(&self.role, cx.core) {
                 self.epoch_change.plan(cx.now.mono);

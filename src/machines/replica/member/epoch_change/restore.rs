@@ -34,13 +34,14 @@ pub(super) fn note_outcome(role: &Role, epoch_change: &EpochChange, core: &mut C
     let keeps_leading = role.leads() || is_between_epochs;
     let is_ending_own_epoch = role.leads() && epoch_change.is_planned();
     let outcome = match core.restore {
+        Restore::Evicting(..) if !keeps_leading => Err(ringkeeper_wire::phrases::NOT_RESTORED_WHILE_EVICTING),
         Restore::Waiting(_) if !keeps_leading => Err(ringkeeper_wire::phrases::NOT_RESTORED_WITHOUT_LEADER),
         Restore::Writing if !is_ending_own_epoch => Err(UNKNOWN),
         Restore::Spreading(zxid) if role.orders_writes() => Ok(zxid),
         Restore::Spreading(_) if !keeps_leading => Err(UNKNOWN),
         _ => return,
     };
-    core.restore = Restore::Over(Some(outcome));
+    core.end_restore(outcome);
 }
 
 impl Member {
@@ -68,7 +69,7 @@ impl Member {
                 self.diagnostics.on_restored(cx.now);
                 Some(next)
             }
-            Restore::Spreading(_) | Restore::Over(_) => Some(next),
+            Restore::Evicting(..) | Restore::Spreading(_) | Restore::Over(_) => Some(next),
         }
     }
 }

@@ -7,7 +7,7 @@ pub mod dial_checks;
 mod feeding;
 pub mod learner_sync;
 pub mod rejoins;
-mod sessions;
+pub mod sessions;
 
 use std::iter::{from_fn, once};
 use std::net::IpAddr;

@@ -6,15 +6,25 @@
 use ringkeeper_state::mail::metrics::Counter;
 use ringkeeper_state::mail::{AnswerKind, Connect};
 use ringkeeper_state::session::Owner;
-use ringkeeper_wire::base::{LinkId, SessionId};
+use ringkeeper_wire::base::{AuthIds, LinkId, SessionId};
 use ringkeeper_wire::codec::peer::Revalidated;
 use ringkeeper_wire::marks::mark;
+use ringkeeper_zab::Leader;
 use ringkeeper_zab::sessions::Ability;
 
 use super::answer_when_confirmed;
+use crate::replica::core::EndAt;
 use crate::replica::member::events::Context;
 use crate::replica::member::handlers::LeadHandler;
 use crate::replica::member::role::Master;
+
+/// Handles the operator's request to end a session, from this server or from a learner.
+pub fn end_as_leader(session: SessionId, by: &AuthIds, end_at: EndAt, leader: &mut Leader, cx: &mut Context<'_>) {
+    if cx.core.end_for_operator(session, by, end_at, cx.now) {
+        // Rule L7: list the session in the next leases, so that the client's member stops serving it.
+        leader.note_expiry_of(session, cx.core.zxids.proposed);
+    }
+}
 
 impl LeadHandler<'_> {
     /// A handshake of this leader's own client.
@@ -24,6 +34,9 @@ impl LeadHandler<'_> {
         if wants_new_session {
             return cx.core.connect(connect, cx.now);
         }
+        if cx.core.sessions.is_evicted(session) {
+            return cx.core.answer_after_commit(origin, AnswerKind::Hangup); // Rule V3.
+        }
         let is_alive = cx.core.sessions.table.renew(session, cx.core.sessions.clock.now(), timeout_ms);
         if !is_alive {
             // Tell the client that its session has expired only after a quorum has confirmed this leader. The session's
@@ -31,6 +44,7 @@ impl LeadHandler<'_> {
             // created by its successor.
             return answer_when_confirmed(self.leader, origin, AnswerKind::Refused, cx);
         }
+        cx.core.log_raised_timeout(session, timeout_ms, cx.now);
         // Rule O2: log every move, so that the client's previous member closes its old connection. This includes a
         // client that was last seen here, because it may have used another member under a newer leader since.
         let comes_from_elsewhere = cx.core.sessions.connection_of(session).is_none();
@@ -49,8 +63,11 @@ impl LeadHandler<'_> {
     pub fn on_revalidate(&mut self, link: LinkId, session: SessionId, timeout_ms: i32, cx: &mut Context<'_>) {
         let core = &mut *cx.core;
         core.telemetry.metrics.count(Counter::RevalidateCount);
-        let valid = core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
+        // Rule V3: a learner that still has the session takes a refusal as a reason to close the connection.
+        let valid = !core.sessions.is_evicted(session)
+            && core.sessions.table.renew(session, core.sessions.clock.now(), timeout_ms);
         if valid {
+            core.log_raised_timeout(session, timeout_ms, cx.now);
             core.transfer_session(session, Owner::Learner(link));
             core.log_move(session, cx.now);
             self.relay_handshake_to_voters(session, timeout_ms, cx);
@@ -59,10 +76,11 @@ impl LeadHandler<'_> {
         // former member.
         Master::Leader(self.leader).send_proposals(cx);
         let answer = Revalidated { session, valid }.packet();
+        let is_raised = cx.core.sessions.last_raise > cx.core.zxids.committed;
         // A refusal waits until a quorum confirms this leader: the session's end may not be committed yet, and a leader
         // that has been replaced does not know the newest sessions.
         cx.steps.leader(|out| match valid {
-            true => self.leader.answer_when_committed(link, &answer, out),
+            true => self.leader.answer_when_committed(link, &answer, is_raised, out),
             false => self.leader.confirm(link, &answer, out),
         });
     }

@@ -20,7 +20,6 @@
 use bytes::Bytes;
 use ringkeeper_state::mail::{Answer, AnswerKind, Body, Changes, Submit};
 use ringkeeper_state::session::Owner;
-use ringkeeper_state::tree::acl::SUPER;
 use ringkeeper_wire::base::{AuthIds, ErrorCode, LinkId, Origin, SessionId, Xid};
 use ringkeeper_wire::codec::Reader;
 use ringkeeper_wire::codec::opcode::OpCode;
@@ -32,6 +31,7 @@ use ringkeeper_zab::sessions::Ability;
 
 use super::matching::may_have_caused;
 use crate::replica::core::{Core, MOVE_XID};
+use crate::replica::end_session::asked_by_operator;
 use crate::replica::member::clients::requests::{
     Entry, Request, RequestId, Requester, Requests, State, UPGRADE_ORIGIN, is_barrier, sync_answer,
 };
@@ -89,7 +89,7 @@ impl FollowHandler<'_> {
         let has_session = self.claim_for_observer(session, link, cx.core);
         // An observer makes two kinds of request itself: a createSession, and a closeSession for the operator.
         let is_creation = request.op == OpCode::CreateSession.code();
-        let is_from_client = !is_creation && !is_close_by_operator(&request, &ids);
+        let is_from_client = !is_creation && asked_by_operator(&request, &ids).is_none();
         let has_client_left =
             || !has_session || self.clients.requests.is_superseded(session, Requester::Observer(link));
         if is_from_client && has_client_left() {
@@ -223,13 +223,6 @@ impl FollowHandler<'_> {
             _ => {} // Nobody has asked.
         }
     }
-}
-
-#[inline]
-fn is_close_by_operator(request: &Forwarded, ids: &AuthIds) -> bool {
-    request.op == OpCode::CloseSession.code()
-        && request.cxid == Xid::default()
-        && ids.iter().any(|id| id.scheme == SUPER)
 }
 
 /// Whether the transaction shows how far the leader has read this member's requests. False if the transaction is a

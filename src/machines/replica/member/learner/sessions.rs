@@ -55,18 +55,17 @@ impl FollowHandler<'_> {
     pub fn on_session_closed(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
         let session = header.session;
         core.save_session_for_undo(header.zxid, session);
-        let connection = core.sessions.table.close(session).and_then(Owner::conn);
+        let connection = core.sessions.close(session);
         self.clients.requests.forget_writes(session);
         self.clients.moves.forget(session);
-        if let Some(ended) = &mut core.sessions.ended {
-            ended.note(session);
-        }
         connection.map(hang_up)
     }
 
     /// Rule O2: a logged move closes the session's old connection. Returns the hang-up if that connection is on this
     /// server. Later transactions belong to the new connection, which may use the same xids.
     pub fn on_session_moved(&mut self, header: &TxnHeader, core: &mut Core) -> Option<Answer> {
+        // A leader that knows of no eviction has let the client return. Otherwise the eviction follows this move.
+        core.sessions.evicted.remove(&header.session);
         self.clients.requests.for_handshakes(header.session, |handshake| {
             handshake.move_count = handshake.move_count.saturating_add(1);
             handshake.last_move = header.zxid;
@@ -103,6 +102,8 @@ impl FollowHandler<'_> {
         let is_known_here = core.sessions.table.contains(session);
         match requester {
             Requester::Client(origin) if valid && is_known_here => {
+                // Rule T2: an Apache leader, or one of an earlier release, logs no raised timeout.
+                let timeout_ms = core.sessions.table.timeout_ms(session).map_or(timeout_ms, |ms| ms.min(timeout_ms));
                 core.transfer_session(session, Owner::Conn(origin));
                 core.sessions.table.touch(session, core.sessions.clock.now(), timeout_ms);
                 // Rule O4: a connection reads only once its move is committed, so the reply waits for that. An Apache
@@ -122,8 +123,8 @@ impl FollowHandler<'_> {
             Requester::Client(origin) if !valid && !is_known_here => {
                 core.answer_after_commit(origin, AnswerKind::Refused)
             }
-            // The leader and this server disagree, because the createSession or closeSession has not arrived here yet.
-            // Close the connection, so that the client retries.
+            // The leader and this server disagree, because the createSession or closeSession has not arrived here yet,
+            // or because the session is evicted. Close the connection, so that the client retries.
             Requester::Client(origin) => core.answer_now(origin, AnswerKind::Hangup, cx.out),
             Requester::Observer(link) => {
                 if valid {
