@@ -307,6 +307,23 @@ def restricted_egress_reaches_the_dns_of_openshift():
         same(([it["to"] for it in rules if {"port": 5353, "protocol": protocol} in it.get("ports", [])], [dns]))
 
 
+def the_manuals_rollback_to_bitnami_is_valid():
+    """This chart stands in for Bitnami's, with Bitnami's default for `updateStrategy`."""
+    values = re.search(r"```yaml\n(initContainers:.*?)```", (REPOSITORY / "deploy/manual/from-bitnami.md").read_text(), re.DOTALL)[1]
+    folder = scratch()
+    chart = shutil.copytree(CHART, folder / "chart")
+    defaults = yaml.safe_load((chart / "values.yaml").read_text()) | {"updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {}}}
+    (chart / "values.yaml").write_text(yaml.safe_dump(defaults))
+    (folder / "give-back.yaml").write_text(values)
+    objects = yaml.safe_load_all(run("helm", "template", "zk", chart, "-f", folder / "give-back.yaml"))
+    stateful_set = next(it for it in objects if it and it["kind"] == "StatefulSet")
+    kubernetes_validate.validate(stateful_set, "1.33", strict=True)
+    container, give_back = member({"StatefulSet": stateful_set})[0], stateful_set["spec"]["template"]["spec"]["initContainers"][0]
+    # The schema allows `rollingUpdate` beside OnDelete, but the API server refuses it.
+    same((stateful_set["spec"]["updateStrategy"], {"type": "OnDelete"}), (give_back["image"].rpartition(":")[2], VERSION),
+         ([it for it in give_back["volumeMounts"] if it not in container["volumeMounts"]], []))
+
+
 def checks():
     folders = filter(None, [HERE / "values", os.environ.get("RINGKEEPER_VALUES")])
     for file in [CHART / "values.yaml", *(file for folder in folders for file in sorted(Path(folder).glob("*.yaml")))]:
@@ -317,4 +334,5 @@ def checks():
                      no_job_needs_a_login_that_is_refused, jobs_log_in_as_the_client_where_sasl_is_required, the_names_of_0_4_0_count,
                      only_a_change_of_members_waits_for_them, a_job_runs_wherever_a_member_can, rendered_jobs_run_again_and_keep_the_log_of_a_failure,
                      a_published_chart_names_its_image_unless_the_values_name_another, a_rollback_to_0_4_finds_the_count_that_it_cannot_change,
-                     flux_is_not_asked_for_the_log_of_a_hook, restricted_egress_reaches_the_dns_of_openshift)
+                     flux_is_not_asked_for_the_log_of_a_hook, restricted_egress_reaches_the_dns_of_openshift,
+                     the_manuals_rollback_to_bitnami_is_valid)
