@@ -7,6 +7,7 @@ use std::num::NonZeroU64;
 
 use super::{Reader, Writer};
 use crate::base::Zxid;
+use crate::marks::mark;
 
 /// Distinguishes one ensemble's data from that of all others. Random, but not secret.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -116,7 +117,9 @@ impl Stamp {
     /// because it shows that the sender is not Apache.
     pub fn on_notification(self, notification: &[u8]) -> Vec<u8> {
         let mut stamped = notification.to_vec();
-        self.put_even_if_empty(&mut stamped);
+        if self != Stamp::default() || mark("every vote has a stamp") {
+            self.put_even_if_empty(&mut stamped);
+        }
         let length = (stamped.len() - super::frame::LENGTH_BYTES) as u32;
         stamped[..super::frame::LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
         stamped

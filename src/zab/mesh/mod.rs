@@ -380,10 +380,12 @@ impl Mesh {
                     if let Some(peer) = self.peers.get_mut(&from) {
                         peer.foreign = None;
                         peer.is_unstamped = is_unstamped;
-                        // Release 0.7 sends no stamp from an empty disk, but looks for a leader in round 0 then.
-                        let is_newcomer = |it: &Notification| it.state == PeerState::Looking && it.election_epoch == 0;
+                        // Release 0.7 sends no stamp without an identity. But Apache never votes in round 0, as a
+                        // newcomer or a question does.
+                        let is_round_zero =
+                            |it: &Notification| it.state == PeerState::Looking && it.election_epoch == 0;
                         peer.is_ringkeeper =
-                            Some(Stamp::is_in_notification(payload) || decoded.as_ref().is_ok_and(is_newcomer));
+                            Some(Stamp::is_in_notification(payload) || decoded.as_ref().is_ok_and(is_round_zero));
                     }
                     match decoded {
                         Ok(notification) => out.push(MeshEffect::Notification { from, notification }),

@@ -13,6 +13,18 @@ use ringkeeper_wire::codec::opcode::OpCode;
 const SHARD: ShardId = ShardId(0);
 const SESSION_MS: i32 = 4_000;
 const EPHEMERAL: i32 = 1;
+const WITH_TTL: i32 = 5;
+const TTL_MS: i64 = 3_600_000;
+
+fn create_body(path: &str, flags: i32) -> Vec<u8> {
+    let mut body = Vec::new();
+    let w = &mut Writer(&mut body);
+    w.string(path);
+    w.buffer(Some(b"x"));
+    w.acl(&open_acl());
+    w.i32(flags);
+    body
+}
 
 pub struct Client {
     member: usize,
@@ -144,13 +156,14 @@ impl Client {
     }
 
     pub fn create(&mut self, path: &str, is_ephemeral: bool) -> ToReplica {
-        let mut body = Vec::new();
-        let w = &mut Writer(&mut body);
-        w.string(path);
-        w.buffer(Some(b"x"));
-        w.acl(&open_acl());
-        w.i32(if is_ephemeral { EPHEMERAL } else { 0 });
+        let body = create_body(path, if is_ephemeral { EPHEMERAL } else { 0 });
         self.submit(OpCode::Create, body, format!("create {path}"))
+    }
+
+    pub fn create_with_ttl(&mut self, path: &str) -> ToReplica {
+        let mut body = create_body(path, WITH_TTL);
+        Writer(&mut body).i64(TTL_MS);
+        self.submit(OpCode::CreateTtl, body, format!("create {path}"))
     }
 
     /// `sync`: what it reads afterwards is what the leader had committed by now.

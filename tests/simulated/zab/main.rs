@@ -10,6 +10,7 @@ mod properties;
 mod script;
 mod stage;
 mod telling;
+mod ttl;
 mod wire;
 
 use std::fs;

@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::deeds::{Deed, Deeds};
 use crate::disk::Disk;
 use crate::telling::{Telling, logged};
-use crate::wire::{Saying, Wire, end, is_looking};
+use crate::wire::{Saying, Wire, as_apache, end, is_looking};
 
 const QUORUM_PORT: u16 = 2888;
 const ELECTION_PORT: u16 = 3888;
@@ -65,6 +65,8 @@ pub struct Actor {
     /// The last vote it has told anybody.
     vote: String,
     leads: bool,
+    /// The others take it for Apache, because it sends nothing that only ringkeeper sends.
+    pub is_apache: bool,
 }
 
 /// What differs from the defaults.
@@ -116,6 +118,7 @@ impl Stage {
             client: Client::new(member),
             vote: String::new(),
             leads: false,
+            is_apache: false,
         };
         let mut stage = Stage {
             actors: (1..=count).map(actor).collect(),
@@ -408,6 +411,7 @@ impl Stage {
         let Some(wire) = self.wires.iter_mut().find(|wire| wire.ends.contains(&(member, link))) else { return };
         let end = usize::from(wire.ends[1] == (member, link));
         let (other, its) = wire.ends[1 - end];
+        let bytes = if self.actors[member - 1].is_apache { as_apache(wire.port, &bytes).into() } else { bytes };
         let said = wire.hear(end, &bytes, rules);
         let packets = said.into_iter().filter_map(|saying| self.note(member, other, saying)).collect();
         self.pass(member, other, News::Bytes(its, bytes, member, packets));

@@ -67,11 +67,8 @@ impl Wire {
             if packet.kind == PacketKind::LeaderInfo {
                 heard.epoch = packet.zxid.epoch();
             }
-            // Leases are renewed as often as pings come, by a question about the session 0.
-            let is_lease =
-                packet.kind == PacketKind::Revalidate && packet.data.as_ref().is_some_and(|it| it.starts_with(&[0; 8]));
             let is_ping = packet.kind == PacketKind::Ping && (heard.epoch <= 0 || packet.zxid.epoch() <= heard.epoch);
-            let is_news = !is_lease && !is_ping && packet.kind != ringkeeper_wire::codec::touches::TOUCHES;
+            let is_news = !is_about_leases(&packet) && !is_ping;
             if is_news {
                 let (kind, item) = text(&packet);
                 said.push(Saying::Packet { kind, item, packet });
@@ -102,6 +99,35 @@ impl Heard {
         }
         Some(packet)
     }
+}
+
+/// Leases are renewed as often as pings come, by a question about the session 0.
+fn is_about_leases(packet: &Packet) -> bool {
+    packet.kind == PacketKind::Revalidate && packet.data.as_ref().is_some_and(|it| it.starts_with(&[0; 8]))
+        || packet.kind == ringkeeper_wire::codec::touches::TOUCHES
+}
+
+/// What an Apache follower sends in place of `bytes`: no stamps, no votes of round 0, and nothing about leases.
+pub fn as_apache(port: PeerPort, mut bytes: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::new();
+    if port == PeerPort::Election {
+        // A preamble starts with a negative version, which is not the length of a vote.
+        while let Ok(Some((payload, length))) = vote::cut(bytes) {
+            let vote = Notification::decode(payload).expect("members speak properly");
+            if vote.election_epoch > 0 {
+                plain.extend(vote.encode());
+            }
+            bytes = &bytes[length..];
+        }
+    } else {
+        while let Some((packet, length)) = cut(bytes, FIELD_BYTES_MAX).expect("members speak properly") {
+            if !is_about_leases(&packet) {
+                packet.encode(&mut plain);
+            }
+            bytes = &bytes[length..];
+        }
+    }
+    [&plain, bytes].concat()
 }
 
 /// ZooKeeper's name for it, and what it is about.

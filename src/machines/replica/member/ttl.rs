@@ -11,6 +11,7 @@
 
 use ringkeeper_state::tree::Tree;
 use ringkeeper_wire::base::{LinkId, ServerId, Zxid};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::sessions::Ability;
 use ringkeeper_zab::{Leader, Learners};
 
@@ -25,7 +26,10 @@ const WOULD_DELETE_TTL_ZNODES: &str = "the learner runs Apache ZooKeeper, which 
      extendedTypesEnabled=true; add that line to zoo.cfg on every member, or delete the TTL znodes";
 
 impl Member {
-    /// Returns whether a learner whose data ends at `last` may be synchronized. Otherwise closes its link.
+    /// Returns whether a learner whose data ends at `last` may be synchronized now.
+    ///
+    /// A member of release 0.7 that has no ensemble identity looks like Apache at first. But it probes a silent leader
+    /// (rule S5), which Apache never does. So a doubtful learner is left waiting once, before its link is closed.
     pub(super) fn admit_beside_ttl_znodes(
         &mut self,
         link: LinkId,
@@ -34,7 +38,9 @@ impl Member {
         cx: &mut Context<'_>,
     ) -> bool {
         let Some(learners) = self.role.learners() else { return true };
-        let is_refused = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
+        let is_doubtful = self.ensemble.would_pass_ttl_znodes_to_apache(learners, (link, server), last, &cx.core.tree);
+        let is_refused =
+            is_doubtful && !(mark("a doubtful learner has time to probe") && learners.postpone_sync_once(link));
         if is_refused {
             cx.steps.master(|out| learners.drop_link(link, WOULD_DELETE_TTL_ZNODES, out));
         }
@@ -44,15 +50,16 @@ impl Member {
             }
             self.ensemble.review_ttl_creates(leader, cx.core);
         }
-        !is_refused
+        !is_doubtful
     }
 }
 
 impl Ensemble {
     /// Decides whether TTL znodes may be created. Call before a learner gets data, and before the first write.
     pub fn review_ttl_creates(&self, leader: &Leader, core: &mut Core) {
-        core.possible_apache =
+        let doubtful =
             if self.tuning.apache_keeps_ttl_znodes { None } else { self.possible_apache(leader, &core.tree) };
+        core.possible_apache = doubtful.filter(|_| mark("no TTL znode is created beside Apache"));
     }
 
     /// A member that is not known to run ringkeeper.
@@ -94,5 +101,6 @@ impl Ensemble {
             && !learners.shows_ringkeeper(link)
             && self.voting.mesh().is_ringkeeper(server) == Some(false)
             && tree.ttl_znodes().all(|node| node.stat().czxid > last)
+            && mark("Apache is not sent its first TTL znode")
     }
 }
