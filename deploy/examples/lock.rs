@@ -12,10 +12,10 @@ pub struct Lock {
     pub fencing_token: Zxid,
 }
 
-/// A contender's place in the queue. Curator's names have `lock-` before the number, and those of
-/// `ringkeeper shell lock` have `__lock__`. Kazoo does not see this client's names, and cannot share this lock.
+/// A contender's place in the queue. Curator and `ringkeeper shell lock` put a prefix before `lock-`.
+/// Kazoo names its contenders differently, and cannot share this lock.
 fn sequence(name: &str) -> Option<u64> {
-    name.rsplit_once("lock-").or_else(|| name.rsplit_once("__lock__"))?.1.parse().ok()
+    name.rsplit_once("lock-")?.1.parse().ok()
 }
 
 /// From 2^31 - 1 on, numbers repeat or turn negative, and no longer show who came first.

@@ -91,7 +91,7 @@ def test_a_long_value_and_listing_warn_until_they_shrink(ensemble: Start, ringke
 @pytest.mark.parametrize("voters", [1, 3])
 def test_a_sequence_counter_never_wraps(ensemble: Start, ringkeeper: Run, tmp_path: Path, voters: int) -> None:
     cluster = ensemble(voters, start=False)
-    counters = {"/lock": 2**31 - 2, "/multi": 2**31 - 2, "/plain": 2**31 - 2, "/half": 2**30,
+    counters = {"/lock": 2**31 - 3, "/multi": 2**31 - 2, "/plain": 2**31 - 2, "/half": 2**30,
                 "/wrapped": -2**31 + 5, "/around": -3, "/last": -1}
     write_snapshot(tmp_path, {path: (0, counter, 0) for path, counter in counters.items()})
     for member in cluster.members:

@@ -59,6 +59,33 @@ def an_empty_path_is_safe_from_kazoo(rig):
             ours.ends()
 
 
+def an_empty_path_is_safe_from_the_plain_recipe(rig):
+    """ZooKeeper's own recipe, like deploy/examples/lock.rs, sees only names that end with `lock-` and a number."""
+    path = "/l/plain"
+
+    def seen():
+        return sorted((name for name in rig.zk.get_children(path) if name[:-10].endswith("lock-")), key=lambda name: name[-10:])
+
+    first = rig.start("lock", path, "--id", "first", *HOLD)
+    first.says("held")
+    second = rig.start("lock", path, "--id", "second", *HOLD)
+    second.says("Waiting", "err")
+    plain = rig.zk.create(f"{path}/lock-", b"plain", ephemeral=True, sequence=True)
+    same([rig.zk.get(f"{path}/{name}")[0] for name in seen()], [b"first", b"second", b"plain"])
+    same([(it["role"], it["value"]) for it in rig.json("who", path)], [("holds", "first"), ("waits", "second"), ("waits", "plain")])
+    # A waiter that has lost its alias queues again, and a holder stops.
+    rig.zk.delete(f"{path}/{seen()[1]}")
+    rig.zk.delete(f"{path}/{seen()[0]}")
+    first.ends(8)
+    until("a new place", lambda: [rig.zk.get(f"{path}/{name}")[0] for name in seen()] == [b"plain", b"second"])
+    same(second.text(), "")
+    rig.zk.delete(plain)
+    second.says("held")
+    second.send("\n")
+    second.ends()
+    same(rig.zk.get_children(path), [])
+
+
 def other_contenders_decide_the_name(rig):
     go = rig.zk.create("/l/go/_c_0123456789abcdef0123456789abcdef-lock-", ephemeral=True, sequence=True, makepath=True)
     ours = rig.start("lock", "/l/go", "--", "sh", "-c", "echo $RINGKEEPER_PATH")
@@ -83,7 +110,7 @@ def locks_with_curator(rig):
         java.says("waits")
         last = rig.start(command, path, *HOLD)
         last.says("Waiting", "err")
-        same(("held" in java.text(), len(rig.zk.get_children(path))), (False, 3))
+        same(("held" in java.text(), len(rig.json("who", path))), (False, 3))
         first.send("\n")
         java.says("held")
         same(last.text(), "")
@@ -97,7 +124,7 @@ def locks_with_curator(rig):
 def a_lock_outlasts_lost_answers(rig):
     line = Line(rig, loses=b"__lock__")
     names = rig.shell("-s", line.address, "lock", "/l/lost", "--", "ringkeeper", "shell", "ls", "/l/lost").out
-    same((line.loses, [name[-10:] for name in names.split()]), (None, ["0000000000"]))
+    same((line.loses, [name[-10:] for name in names.split()]), (None, ["0000000000", "0000000001"]))
 
 
 def a_deposed_leader_stands_again(rig):
@@ -168,6 +195,7 @@ def the_console(rig):
     until("a hot path", lambda: [rig.zk.get(path) for _ in range(100)] and path in rig.shell(*admin, "top", "paths", "-i", "0").out)
 
 
-CHECKS = [locks_exclude, locks_with_kazoo, an_empty_path_is_safe_from_kazoo, other_contenders_decide_the_name,
-          a_lock_outlasts_lost_answers, a_deposed_leader_stands_again, watches_move_to_the_next_server, top_counts]
+CHECKS = [locks_exclude, locks_with_kazoo, an_empty_path_is_safe_from_kazoo, an_empty_path_is_safe_from_the_plain_recipe,
+          other_contenders_decide_the_name, a_lock_outlasts_lost_answers, a_deposed_leader_stands_again, watches_move_to_the_next_server,
+          top_counts]
 OUTAGES = [a_holder_that_is_cut_off_stops_first]

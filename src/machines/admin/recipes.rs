@@ -61,6 +61,15 @@ const NAME_PATTERNS: &[(&str, &str, Kind)] = &[
     ("member_", "", Kind::Party),
 ];
 
+/// Precedes the sequence number of an *alias*: a second znode of `ringkeeper shell lock`, for clients that see only
+/// names with `lock-`.
+pub const ALIAS_STEM_END: &str = "-alias-lock-";
+
+/// An alias repeats another contender of its session, so it has no place of its own in the queue.
+pub fn is_alias(name: &str) -> bool {
+    split_sequence_number(name).is_some_and(|(_, stem)| stem.ends_with(ALIAS_STEM_END))
+}
+
 /// Path suffixes of znodes whose owner is the leader, each with its system.
 const LEADER_ZNODES: &[(&str, &str)] = &[
     ("/controller", "Kafka"),
@@ -74,6 +83,7 @@ const LEADER_ZNODES: &[(&str, &str)] = &[
 pub fn recognise(names: &[&str]) -> Option<Recipe> {
     let mut queue: Vec<((u32, &str), usize)> =
         names.iter().enumerate().filter_map(|(index, name)| Some((split_sequence_number(name)?, index))).collect();
+    queue.retain(|(_, index)| !is_alias(names[*index]));
     queue.sort_unstable();
     let Some(((_, first), _)) = queue.first() else {
         // No name has a sequence number. The only known recipe without such numbers is kazoo's party.
@@ -172,6 +182,12 @@ mod tests {
         let names = ["__READ__0000000001", "__READ__0000000002", "__WRIT__0000000003", "__READ__0000000004"];
         assert_eq!((holders(&names), holders(&names[2..])), (vec![0, 1], vec![0]));
         assert_eq!(recognise(&["host:1", "ééééé1", "", "+000000001"]), None);
+    }
+
+    #[test]
+    fn an_alias_is_not_a_contender() {
+        let recipe = recognise(&["_c_a-alias-lock-0000000001", "a_shell__lock__0000000000"]).unwrap();
+        assert_eq!(recipe.contenders, [Contender { index: 1, holds: true, is_reader: false }]);
     }
 
     #[test]

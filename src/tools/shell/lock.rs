@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use ringkeeper_client::{ANY_VERSION, Change, Client, Done, Error, Lifetime, NewNode, Pending, Refusal, State};
+use ringkeeper_machines::admin::recipes::is_alias;
 use ringkeeper_sys::clock;
 use ringkeeper_wire::base::{self, ErrorCode, SessionId};
 
@@ -92,9 +93,9 @@ pub fn elect(shell: &Shell, claim: &Claim) -> Outcome {
     }
 }
 
-/// The sequential children, in the order of their numbers.
+/// The sequential children, except aliases, in the order of their numbers.
 fn queue(mut names: Vec<String>) -> Vec<String> {
-    names.retain(|name| paths::sequence(name).is_some());
+    names.retain(|name| paths::sequence(name).is_some() && !is_alias(name));
     names.sort_by_key(|name| paths::sequence(name));
     names
 }
@@ -114,12 +115,15 @@ struct Contender<'a> {
     purpose: Purpose,
     /// The unique name of its latest create. It identifies the znode if the create's reply is lost.
     name: Option<Name>,
+    /// The path of that name's alias, when the queue was last read.
+    alias_path: Option<String>,
     has_reported_wait: bool,
 }
 
 impl<'a> Contender<'a> {
     fn new(client: Client, parent: &'a str, claim: &'a Claim, purpose: Purpose) -> Contender<'a> {
-        Contender { events: Events::of(&client), client, parent, claim, purpose, name: None, has_reported_wait: false }
+        let events = Events::of(&client);
+        Contender { events, client, parent, claim, purpose, name: None, alias_path: None, has_reported_wait: false }
     }
 
     /// Waits for the lock, at most until `deadline`, and then runs the program.
@@ -161,11 +165,15 @@ impl<'a> Contender<'a> {
                 self.create_parent()?;
                 continue;
             };
+            let alias = self.name.as_ref().and_then(|own| own.alias.as_ref());
+            let alias_name = alias.and_then(|prefix| children.iter().find(|name| name.starts_with(prefix)));
+            self.alias_path = alias_name.map(|name| paths::join(parent, name));
+            let has_lost_alias = alias.is_some() && alias_name.is_none();
             let names = queue(children);
             let path = |at: usize| paths::join(parent, &names[at]);
             match self.name.as_ref().and_then(|own| names.iter().position(|name| name.starts_with(&own.prefix))) {
                 None => self.join(&names)?,
-                Some(at) if self.name.as_ref().is_some_and(|own| !own.is_in_place(&names, at)) => {
+                Some(at) if has_lost_alias || self.name.as_ref().is_some_and(|own| !own.is_in_place(&names, at)) => {
                     client.delete(&path(at), ANY_VERSION).found().about(path(at))?;
                     self.fail_if_ahead_of_counter(&names[at + 1..])?;
                 }
@@ -190,19 +198,28 @@ impl<'a> Contender<'a> {
         batch::make_parents(&self.client, &paths::join(self.parent, "child"))
     }
 
-    /// Creates this contender's znode behind those of `queue`.
+    /// Creates this contender's znode behind those of `queue`, and its alias in the same transaction.
     fn join(&mut self, queue: &[String]) -> Outcome {
+        // The alias of an earlier attempt would block a contender that this one is about to wait for.
+        if let Some(stale) = &self.alias_path {
+            self.client.delete(stale, ANY_VERSION).found().about(stale)?;
+        }
         let id = self.claim.id.clone().unwrap_or_else(|| format!("{} pid {}", text::host_name(), std::process::id()));
         let name = self.name.insert(Name::choose(queue, self.purpose, self.claim.like).about(self.parent)?);
-        let path = paths::join(self.parent, &name.prefix);
-        let node = NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..NewNode::new(&path, id.as_bytes()) };
+        let create = |prefix: &String| {
+            let node = NewNode::new(&paths::join(self.parent, prefix), id.as_bytes());
+            Change::Create(NewNode { lifetime: Lifetime::Ephemeral, is_sequential: true, ..node })
+        };
+        let creates = Vec::from_iter([&name.prefix].into_iter().chain(&name.alias).map(create));
+        let is_overflowed = |(create, done): (&Change, &Done)| match done {
+            Done::Created(path) => path.strip_prefix(create.path()).is_some_and(has_overflowed),
+            _ => false,
+        };
         let exhausted = "it has no sequence numbers left, so delete it while nobody holds the lock";
-        match self.client.create(node).found() {
-            Ok(Some(created)) if created.strip_prefix(&path).is_some_and(has_overflowed) => {
-                Err(Kind::Other.because(exhausted))
-            }
-            // `None`: the parent was an empty container znode, and the server has just deleted it. The caller retries.
-            Ok(_) => Ok(()),
+        match self.client.multi(&creates).wait().and_then(|result| result.map_err(|refusal| refusal.error)) {
+            Ok(done) if creates.iter().zip(&done).any(is_overflowed) => Err(Kind::Other.because(exhausted)),
+            // NoNode: the parent was an empty container znode, and the server has just deleted it. The caller retries.
+            Ok(_) | Err(Error::Refused(ErrorCode::NoNode)) => Ok(()),
             Err(error @ Error::Refused(ErrorCode::BadArguments)) => {
                 Err(CommandError::from(error).hint(&format!("either the server's tree is full, or {exhausted}")))
             }
@@ -223,7 +240,8 @@ impl<'a> Contender<'a> {
     }
 
     fn check(&self, own_path: &str) -> Pending<Result<Vec<Done>, Refusal>> {
-        self.client.multi(&[Change::Check { path: own_path.to_owned(), version: ANY_VERSION }])
+        let check = |path: &str| Change::Check { path: path.to_owned(), version: ANY_VERSION };
+        self.client.multi(&Vec::from_iter([own_path].into_iter().chain(self.alias_path.as_deref()).map(check)))
     }
 
     /// Runs the program while checks keep confirming the lock.
@@ -231,6 +249,9 @@ impl<'a> Contender<'a> {
         let timeout = self.client.status().timeout;
         // The fencing token is the czxid, which grows from holder to holder. The watch reports a deletion of the znode.
         let fencing_token = self.client.stat(own_path, true).wait().about(own_path)?.czxid.0.to_string();
+        if let Some(alias) = &self.alias_path {
+            self.client.stat(alias, true).wait().about(alias)?;
+        }
         let timeout_ms = timeout.as_millis() as u64;
         let deadlines =
             |sent: base::Instant| Deadlines::new(sent.plus_ms(timeout_ms * 2 / 3), sent.plus_ms(timeout_ms * 5 / 6));

@@ -9,8 +9,12 @@
 //! The *shared* name suits all three: `RANK_ID__WRIT__RANK_shell__lock__NUMBER`. The server appends NUMBER, so Curator
 //! cannot sort by it. Curator sorts by RANK instead, the highest number in the queue before the create. The two orders
 //! agree unless another library's contender has queued in between. The shell then deletes its znode and queues again.
+//!
+//! Other clients see only names that end with `lock-` and a number, and no such name suits kazoo. If the queue does not
+//! show who shares the path, `lock` therefore creates a second znode with such a name, the *alias*.
 
 use clap::ValueEnum;
+use ringkeeper_machines::admin::recipes::ALIAS_STEM_END;
 
 use super::failure::Kind;
 use super::{paths, text};
@@ -64,6 +68,8 @@ fn is_shared(name: &str) -> bool {
 /// The name for a contender's znode, without the sequence number.
 pub struct Name {
     pub prefix: String,
+    /// The name for its alias, also without the number.
+    pub alias: Option<String>,
     /// The rank in a shared name.
     rank: Option<u32>,
 }
@@ -73,11 +79,12 @@ impl Name {
     pub fn choose(queue: &[String], purpose: Purpose, like: Option<Library>) -> Outcome<Name> {
         let known = || queue.iter().filter_map(|name| Some((name, styles_seen_by(name)?)));
         let blind_to = |style| known().find(|(_, styles)| !styles.contains(&style)).map(|(name, _)| name);
+        let has_only_shells = queue.iter().all(|name| is_shared(name));
         let style = match (like, purpose) {
             (Some(Library::Kazoo), _) => Style::Kazoo,
             (Some(Library::Curator), Purpose::Lock) => Style::Lock,
             (Some(Library::Curator), Purpose::Election) => Style::Latch,
-            (None, _) if blind_to(Style::Shared).is_some() && blind_to(Style::Lock).is_none() => Style::Lock,
+            (None, _) if !has_only_shells && blind_to(Style::Lock).is_none() => Style::Lock,
             // If the contenders have no style in common, each is configured to see the others, or they already fail to
             // exclude each other.
             (None, _) => Style::Shared,
@@ -100,7 +107,10 @@ impl Name {
             (Style::Lock, _) => format!("_c_{uuid}-lock-"),
             (Style::Latch, _) => format!("_c_{uuid}-latch-"),
         };
-        Ok(Name { prefix, rank: (style == Style::Shared).then_some(rank) })
+        // With `_c_`, Curator's other recipes sort the alias last.
+        let alias = (has_only_shells && (style, purpose) == (Style::Shared, Purpose::Lock))
+            .then(|| format!("_c_{uuid}{ALIAS_STEM_END}"));
+        Ok(Name { prefix, alias, rank: (style == Style::Shared).then_some(rank) })
     }
 
     /// Whether all libraries agree on the place of this name's znode, which is at index `at` of `queue`.
@@ -140,11 +150,22 @@ mod tests {
 
     #[test]
     fn a_shared_name_is_out_of_place_behind_a_later_contender_or_under_a_new_parent() {
-        let name = beside(&[CURATOR], None).unwrap();
+        let name = beside(&[KAZOO], None).unwrap();
         let behind = |other: &str, number| name.is_in_place(&[numbered(other, number), numbered(&name.prefix, 7)], 1);
         assert!(behind(CURATOR, 4) && !behind(CURATOR, 5));
         assert!(behind(&beside(&[], None).unwrap().prefix, 5));
         assert!(!name.is_in_place(&[numbered(&name.prefix, 0)], 0));
+    }
+
+    #[test]
+    fn a_lock_has_an_alias_unless_the_queue_shows_who_shares_the_path() {
+        let first = beside(&[], None).unwrap();
+        assert!(first.alias.is_some_and(|alias| alias.ends_with("-lock-")));
+        assert!(beside(&[&first.prefix], None).unwrap().alias.is_some());
+        assert_eq!(beside(&[KAZOO], None).unwrap().alias, None);
+        assert_eq!(beside(&[], Some(Library::Kazoo)).unwrap().alias, None);
+        let beside_curator = beside(&[CURATOR], None).unwrap();
+        assert!(beside_curator.prefix.ends_with("-lock-") && beside_curator.alias.is_none());
     }
 
     #[test]
