@@ -109,7 +109,7 @@ mod tests {
             let (verb, path) = write.split_at(1);
             let txn = match verb {
                 "+" => {
-                    let parent_cversion = tree.get_parent(path).unwrap().stored_cversion() + 1;
+                    let parent_cversion = tree.get(path::parent(path).unwrap()).unwrap().stored_cversion() + 1;
                     let (kind, acl) = (CreateKind::Plain { two: false, ephemeral: false }, open_acl().to_vec().into());
                     Txn::Create { kind, path: path.into(), data: None, acl, parent_cversion }
                 }

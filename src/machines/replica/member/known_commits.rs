@@ -135,7 +135,11 @@ impl Member {
         let has_journal = self.ensemble.settings.writes_journal();
         let last = if has_journal { core.storage.journal.last_appended() } else { core.zxids.proposed };
         let commits = &mut self.ensemble.commits;
-        (commits.through, commits.is_tracked) = (commits.through.max(committed.min(last)), true);
+        commits.is_tracked = true;
+        // While the epoch's first proposals wait for their commit, that transaction must stay the known one.
+        if committed.counter() > 0 || last <= committed {
+            commits.through = commits.through.max(committed.min(last));
+        }
     }
 
     /// Lets the leader's data replace this member's. Returns the writes that the operator thereby gives up, if any.

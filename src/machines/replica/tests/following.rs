@@ -13,10 +13,33 @@ use super::*;
 /// The first zxid of epoch 1.
 const ONE: i64 = 1 << 32;
 
+fn propose(rig: &mut Rig, link: LinkId, zxid: i64) {
+    rig.receive(link, &Packet::with(PacketKind::Proposal, Zxid(zxid), record(Zxid(zxid))));
+}
+
+#[test]
+fn an_uncommitted_first_proposal_does_not_hide_the_commits_of_the_epoch_before() {
+    let mut rig = Rig::new(member());
+    let link = rig.follow(2, 1, 3);
+    rig.lost(link);
+    rig.elect(2);
+    let (link, _) = rig.handshake(2);
+    rig.receive(link, &Packet::bare(PacketKind::Diff, Zxid(ONE + 3)));
+    rig.finish(link, 2);
+    propose(&mut rig, link, 2 * ONE + 1);
+    rig.lost(link);
+    rig.elect(2);
+    let (link, _) = rig.handshake(3);
+    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
+    let missing = rig.replica.missing_writes().map(|it| (it.after, it.through));
+    assert_eq!((missing, rig.replica.last_durable()), (Some((Zxid(ONE + 2), Zxid(ONE + 3))), Zxid(2 * ONE + 1)));
+}
+
 #[test]
 fn a_marker_may_land_after_its_lineage_was_truncated() {
     let mut rig = Rig::new(member());
-    let link = rig.follow(2, 1, 3);
+    let link = rig.follow(2, 1, 2);
+    propose(&mut rig, link, ONE + 3);
     rig.lost(link);
     rig.elect(2);
     let (link, _) = rig.handshake(2);
@@ -44,7 +67,8 @@ fn a_marker_may_land_after_its_lineage_was_truncated() {
 /// A member that has promised epoch 3 to server 2, and has been told to truncate at a zxid that it does not have.
 fn unable_to_truncate() -> Rig {
     let mut rig = Rig::new(member());
-    let link = rig.follow(2, 2, 3);
+    let link = rig.follow(2, 2, 0);
+    (1..=3).for_each(|counter| propose(&mut rig, link, 2 * ONE + counter));
     rig.lost(link);
     rig.elect(2);
     let (link, reported) = rig.handshake(3);

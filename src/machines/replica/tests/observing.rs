@@ -123,7 +123,7 @@ fn what_an_observer_that_does_not_log_is_sent_as_a_whole_is_on_disk() {
     rig.elect(1);
     let (link, reported) = rig.handshake(2);
     assert_eq!(reported, ack_epoch(ONE + 5, 1));
-    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 2)));
+    rig.receive(link, &Packet::bare(PacketKind::Trunc, Zxid(ONE + 7)));
     let (_, reported) = rig.handshake(2);
     assert_eq!(kinds(&[reported]), [(PacketKind::AckEpoch, -1)]);
 }
