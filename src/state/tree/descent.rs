@@ -103,8 +103,7 @@ mod tests {
     use super::*;
 
     /// Applies writes such as `+/a` (create), `=/a` (setData) and `-/a` (delete). The first gets the zxid `first`.
-    fn after(tree: &Tree, first: i64, writes: &str) -> Tree {
-        let mut tree = tree.replicate();
+    fn after(mut tree: Tree, first: i64, writes: &str) -> Tree {
         for (write, zxid) in writes.split_whitespace().zip(first..) {
             let (verb, path) = write.split_at(1);
             let txn = match verb {
@@ -128,15 +127,15 @@ mod tests {
     }
 
     fn common() -> Tree {
-        after(&Tree::new(Default::default()), 1, "+/a +/a/b +/c")
+        after(Tree::new(Default::default()), 1, "+/a +/a/b +/c")
     }
 
     #[test]
     fn no_later_state_contradicts_whatever_was_left_uncommitted() {
-        let committed = after(&common(), 4, "+/a/d =/c");
+        let committed = || after(common(), 4, "+/a/d =/c");
         for uncommitted in ["", "=/c", "-/a/d", "+/a/e", "-/a/b -/a/d -/a", "-/c +/c"] {
             for later in ["", "=/c", "-/a/d", "+/a/f", "-/a/d +/a/d", "-/a/b -/a/d -/a -/c", "+/c/g =/"] {
-                let (own, leaders) = (after(&committed, 6, uncommitted), after(&committed, 100, later));
+                let (own, leaders) = (after(committed(), 6, uncommitted), after(committed(), 100, later));
                 assert_eq!(leaders.contradicts(&own, Zxid(5)), None, "{uncommitted} and {later}");
             }
         }
@@ -153,11 +152,11 @@ mod tests {
             ("=/c =/", 4, "=/c  =/", 4..=5),
             ("=/c -/a/b", 100, "=/c =/c", 2..=2),
         ] {
-            let (own, leaders) = (after(&common(), 4, lost), after(&common(), first_other, others));
+            let (own, leaders) = (after(common(), 4, lost), after(common(), first_other, others));
             let expected = Zxid(*zxids.start())..=Zxid(*zxids.end());
             assert_eq!(leaders.contradicts(&own, Zxid(5)), Some(expected), "{lost} and {others}");
         }
-        let with_uncommitted_sibling = after(&common(), 4, "+/a/d +/a/e");
+        let with_uncommitted_sibling = after(common(), 4, "+/a/d +/a/e");
         assert_eq!(common().contradicts(&with_uncommitted_sibling, Zxid(4)), Some(Zxid(4)..=Zxid(4)));
     }
 }
