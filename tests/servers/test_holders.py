@@ -106,6 +106,8 @@ def test_every_way_to_end_a_session_waits_for_its_holder(size: int) -> None:
         said = desk.run("end-session", holder.session, "--admin", asked.admin)
         holder.check_replaced_through(asked)
         assert "must have given up its locks: about 6 s" in said and "its ephemeral znode is deleted" in said, said
+        history = desk.run("history", "/lock")
+        assert history.count("super") == 1, history
         holder = Holder(leader)
         assert post(asked, f"/end-session?session={holder.session}") == 200
         holder.check_replaced_through(asked)
