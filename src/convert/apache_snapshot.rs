@@ -106,8 +106,9 @@ pub(super) fn scan(
             let (czxid, mzxid) = (Zxid(input.i64()?), Zxid(input.i64()?));
             let (ctime, mtime) = (WallMs(input.i64()?), WallMs(input.i64()?));
             let (version, cversion, aversion) = (input.i32()?, input.i32()?, input.i32()?);
-            let (_owner, pzxid) = (input.i64()?, Zxid(input.i64()?));
-            let stamps = Stamps { czxid, mzxid, pzxid, ctime, mtime, version, cversion, aversion };
+            let (owner, pzxid) = (input.i64()?, Zxid(input.i64()?));
+            let stamps =
+                Stamps { czxid, mzxid, pzxid, ctime, mtime, version, cversion, aversion, is_transient: owner != 0 };
             visit(if path.is_empty() { "/" } else { &path }, stamps);
         }
         input.seal()?;

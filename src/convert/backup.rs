@@ -42,7 +42,7 @@ pub fn load(source: impl Read, name: &Path) -> Result<Backup, ConvertError> {
 }
 
 /// The fields of a znode that show when it was written, as a snapshot stores them.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct Stamps {
     pub czxid: Zxid,
     pub mzxid: Zxid,
@@ -52,6 +52,8 @@ pub struct Stamps {
     pub version: i32,
     pub cversion: i32,
     pub aversion: i32,
+    /// The servers delete the znode by themselves: it is ephemeral, is a container, or has a TTL.
+    pub is_transient: bool,
 }
 
 impl Stamps {

@@ -219,6 +219,22 @@ def test_backups_without_an_identity_are_told_apart_by_their_znodes():
         assert [b"ONLY-COPY" in it.read_bytes() for it in sorted(rotated.iterdir())] == [True, False]
 
 
+def test_znodes_that_come_and_go_do_not_stop_the_backups_of_apache():
+    with Server(NO_RATE_LIMIT, "apache39") as server, server.client() as client, folder() as here:
+        file = here / "backup"
+        for night in range(3):
+            client.create(f"/lock-{night}", ephemeral=True)
+            backup("save", file, via=[server])
+            client.delete(f"/lock-{night}")
+        assert list(here.iterdir()) == [file]
+        client.create("/job", b"ONLY-COPY")
+        backup("save", file, via=[server])
+        # Nothing in the next backup shows whether it is from the same ensemble.
+        client.delete("/job")
+        assert "RK7031" in backup("save", file, via=[server])
+        assert b"ONLY-COPY" in (here / "backup.kept-1").read_bytes()
+
+
 def test_the_right_member_is_found():
     with ensemble(3, config=NO_RATE_LIMIT) as members, folder() as here:
         leader, follower, dead = serving(members)

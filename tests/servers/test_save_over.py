@@ -104,3 +104,25 @@ def test_a_file_that_is_no_backup_is_kept_and_a_compressed_backup_is_compared(jo
     job.file.write_bytes(gzip.compress(job.file.read_bytes()))
     job.start_on(None)
     assert "RK7030" in job.save(code=1)
+
+
+def test_a_lost_write_is_found_among_many_newer_ones(job, tmp_path):
+    job = job()
+    job.write("/workers", b"")
+    with job.server.connect() as client:
+        client.load("/static", 1100, b"")
+    job.write("/app", b"old")
+    job.server.stop()
+    shutil.copytree(job.server.data, tmp_path / "copy")
+    job.server.restart()
+    job.write("/app", b"ONLY-COPY")
+    with job.server.connect() as client:
+        for number in range(1100):
+            client.create(f"/workers/first-{number}", flags=1)
+        job.save()
+    job.start_on(tmp_path / "copy")
+    with job.server.connect() as client:
+        for number in range(1200):
+            client.create(f"/workers/second-{number}", flags=1)
+        assert "RK7031" in job.save()
+    assert [it.name for it in job.holders(b"ONLY-COPY")] == ["zk.snapshot.kept-1"]

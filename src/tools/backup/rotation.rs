@@ -38,7 +38,7 @@ pub fn rotate(dir: &Path, saved: &Saved, count: usize) -> Outcome<PathBuf> {
     // comes before the new backup gets its name, so that a run that is killed here is repeated by the next one.
     while let Some(previous) = earlier.last() {
         let file = File::open(&new).map_err(with_path(&new))?;
-        let succession = Succession::of(previous, file).map_err(|why| why.to_string())?;
+        let succession = Succession::of(previous, &file).map_err(|why| why.to_string())?;
         if succession == Succession::Continues {
             break;
         }

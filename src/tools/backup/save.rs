@@ -5,7 +5,7 @@
 //! an earlier file that may have the only copy of some data.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, IsTerminal, Read, Seek, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -85,15 +85,14 @@ pub fn run(args: &SaveArgs) -> Outcome {
 
 /// Fails if the draft must not take the name of the earlier file. Gives that file a second name if it must stay.
 fn protect_earlier(draft: &Draft, saved: &Saved) -> Outcome {
-    let (path, mut new) = (draft.path(), draft.file());
-    new.rewind().map_err(with_path(path))?;
+    let path = draft.path();
     let refusal = |why: String| {
         Err(CommandError::new("RK7030", why).hint(
             "if the servers have lost their data, restore that backup; otherwise move it away, or name another file",
         ))
     };
     let (name, member) = (path.display(), &saved.member);
-    let succession = Succession::of(path, new).map_err(|why| why.to_string())?;
+    let succession = Succession::of(path, draft.file()).map_err(|why| why.to_string())?;
     match &succession {
         Succession::Continues => return Ok(()),
         Succession::Foreign(ensemble) => {

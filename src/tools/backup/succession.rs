@@ -1,14 +1,11 @@
 //! Decides whether a new backup file may replace an earlier one: only if its data continues the earlier data.
 //!
 //! An ensemble identity alone cannot show that. Apache has none, a restore can change it, and an ensemble keeps it when
-//! it loses writes. So the znodes are compared too. To need little memory, the comparison uses a sample:
-//!
-//! - The znodes that were changed last, because a loss of writes takes the newest ones.
-//! - The oldest znodes, because they are the most likely to exist in both backups.
+//! it loses writes. So every znode is compared too. A sample would miss a lost write among the many that are newer.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, Read};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io::{self, Seek};
 use std::path::Path;
 
 use ringkeeper_convert::ConvertError;
@@ -17,8 +14,8 @@ use ringkeeper_history::undo::is_system;
 use ringkeeper_state::snapshot::Provenance;
 use ringkeeper_wire::base::Zxid;
 
-/// The size of each of the two samples.
-const SAMPLED: usize = 1000;
+/// Bounds the memory to about 64 MB. Larger backups are read several times, each time for a part of the paths.
+const ZNODES_PER_PASS: u64 = 1_000_000;
 /// `recover` and a restore into a new ensemble skip at least this many epochs. An election skips none.
 const SKIPPED_EPOCHS_MIN: i64 = 2048;
 
@@ -27,8 +24,8 @@ const SKIPPED_EPOCHS_MIN: i64 = 2048;
 pub enum Succession {
     /// The new backup has the same data at a later time.
     Continues,
-    /// The data was restored or recovered since, or has lost writes and got new ones. The earlier backup may have the
-    /// only copy of some writes.
+    /// The data was restored or recovered since, or has lost writes and got new ones, or has no znode left that shows
+    /// its origin. The earlier backup may have the only copy of some writes.
     Branches,
     /// The earlier file is damaged, or is no backup. Holds the cause.
     Unreadable(String),
@@ -40,46 +37,75 @@ pub enum Succession {
 
 impl Succession {
     /// Compares the file `earlier` with the backup `new`. Fails if `new` cannot be read.
-    pub fn of(earlier: &Path, new: impl Read) -> Result<Succession, ConvertError> {
-        let (mut changed_last, mut oldest, mut has_data) = (Sample::default(), Sample::default(), false);
-        let scanned = match File::open(earlier) {
+    pub fn of(earlier: &Path, new: &File) -> Result<Succession, ConvertError> {
+        let file = match File::open(earlier) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Succession::Continues),
             Ok(file) if file.metadata().is_ok_and(|it| it.len() == 0) => return Ok(Succession::Continues),
-            Err(error) => Err(ConvertError::Io { path: earlier.into(), error }),
-            Ok(file) => scan(file, earlier, &mut |path, stamps| {
-                if !is_system(path) {
-                    has_data |= path != "/";
-                    changed_last.offer(stamps.mzxid.max(stamps.pzxid).0, path, stamps);
-                    oldest.offer(!stamps.czxid.0, path, stamps);
-                }
-            }),
+            file => file.map_err(|error| ConvertError::Io { path: earlier.into(), error }),
         };
-        let (earlier_zxid, earlier_ensemble) = match scanned {
+        let (mut count, mut has_data) = (0_u64, false);
+        let scanned = file.and_then(|file| {
+            let head = scan_from_start(&file, earlier, &mut |path, stamps| {
+                count += 1;
+                has_data |= path != "/" && !stamps.is_transient;
+            })?;
+            Ok((file, head))
+        });
+        let (file, (earlier_zxid, earlier_ensemble)) = match scanned {
             Ok(found) => found,
             Err(why) => return Ok(Succession::Unreadable(why.to_string())),
         };
-        let sample = changed_last.0.into_iter().chain(oldest.0).map(|(_, path, stamps)| (path, stamps));
-        let (sample, mut shares_znode, mut lacks_write) = (BTreeMap::from_iter(sample), false, false);
-        let (zxid, ensemble) = scan(new, Path::new("the new backup"), &mut |path, now| {
-            if let Some(then) = sample.get(path) {
-                shares_znode |= path != "/" && now.is_same_znode(then);
-                lacks_write |= !continues(then, &now);
-            }
-        })?;
+        let (mut shares_znode, mut lacks_write, mut reuses_zxid) = (false, false, false);
+        let (passes, mut head) = (count.div_ceil(ZNODES_PER_PASS).max(1), None);
+        for pass in 0..passes {
+            let mut znodes = Vec::new();
+            let key = |path: &str| {
+                Some(BuildHasherDefault::<DefaultHasher>::default().hash_one(path)).filter(|it| it % passes == pass)
+            };
+            scan_from_start(&file, earlier, &mut |path, stamps| znodes.extend(key(path).map(|key| (key, stamps))))?;
+            znodes.sort_unstable_by_key(|it| it.0);
+            head = Some(scan_from_start(new, Path::new("the new backup"), &mut |path, now| {
+                let Some(key) = key(path) else { return };
+                let then = znodes.binary_search_by_key(&key, |it| it.0).ok().map(|at| &znodes[at].1);
+                lacks_write |= then.is_some_and(|then| !continues(then, &now));
+                if path != "/" {
+                    let is_shared = then.is_some_and(|then| now.is_same_znode(then));
+                    shares_znode |= is_shared;
+                    reuses_zxid |= !is_shared && now.czxid <= earlier_zxid;
+                }
+            })?);
+        }
+        let (zxid, ensemble) = head.expect("there is at least one pass");
         let is_other = earlier_ensemble.differs_from(&ensemble);
         let is_same = ensemble.identity.is_some() && ensemble.identity == earlier_ensemble.identity;
+        let is_related = is_same || shares_znode;
         Ok(if !has_data && !is_same && !is_other {
             Succession::Continues
-        } else if !is_same && !shares_znode {
+        } else if !is_related && (is_other || lacks_write || reuses_zxid) || is_other && zxid < earlier_zxid {
             Succession::Foreign(earlier_ensemble)
-        } else if zxid < earlier_zxid {
-            if is_other { Succession::Foreign(earlier_ensemble) } else { Succession::Precedes(earlier_zxid) }
-        } else if is_other || lacks_write || zxid.epoch() - earlier_zxid.epoch() >= SKIPPED_EPOCHS_MIN {
+        } else if zxid < earlier_zxid && lacks_write {
+            // A lower zxid alone proves no loss: the member may only lag behind in opening and closing sessions.
+            Succession::Precedes(earlier_zxid)
+        } else if !is_related || is_other || lacks_write || zxid.epoch() - earlier_zxid.epoch() >= SKIPPED_EPOCHS_MIN {
             Succession::Branches
         } else {
             Succession::Continues
         })
     }
+}
+
+/// Visits the root and the clients' znodes.
+fn scan_from_start(
+    mut file: &File,
+    name: &Path,
+    visit: &mut dyn FnMut(&str, Stamps),
+) -> Result<(Zxid, Provenance), ConvertError> {
+    file.rewind().map_err(|error| ConvertError::Io { path: name.into(), error })?;
+    scan(file, name, &mut |path, stamps| {
+        if !is_system(path) {
+            visit(path, stamps);
+        }
+    })
 }
 
 /// Whether further writes can have turned the znode `then` into the znode `now`, which has the same path.
@@ -94,20 +120,4 @@ fn continues(then: &Stamps, now: &Stamps) -> bool {
         && now.pzxid >= then.pzxid
         && growth(|it| it.cversion) >= 0
         && growth(|it| it.aversion) >= 0
-}
-
-/// The znodes with the highest ranks.
-#[derive(Default)]
-struct Sample(BTreeSet<(i64, String, Stamps)>);
-
-impl Sample {
-    fn offer(&mut self, rank: i64, path: &str, stamps: Stamps) {
-        if self.0.len() == SAMPLED {
-            if self.0.first().is_some_and(|lowest| lowest.0 >= rank) {
-                return;
-            }
-            self.0.pop_first();
-        }
-        self.0.insert((rank, path.to_owned(), stamps));
-    }
 }
