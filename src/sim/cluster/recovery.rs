@@ -44,8 +44,25 @@ impl<M: Machine> Cluster<M> {
         let count = self.members.len();
         let drawn: BTreeSet<usize> = (0..count.div_ceil(2)).map(|_| rng.index(count)).collect();
         let intact = drawn.into_iter().filter(|member| !self.members[*member].has_lost_data);
-        let mut survivor_disks = intact.map(|member| self.copy_survivor(member, rng)).collect::<Result<Vec<_>, _>>()?;
+        let survivor_disks = intact.map(|member| self.copy_survivor(member, rng)).collect::<Result<_, _>>()?;
         let backup = self.draw_backup(rng)?;
+        self.recover(survivor_disks, backup, rng).map_err(|it| it.breaks(&[81]))
+    }
+
+    /// Recovers from the disk of `survivor`, with the state on the disk of `source` as the backup.
+    #[cfg(test)]
+    pub(super) fn test_recovery_with_backup(&mut self, survivor: usize, source: usize) -> Result<(), Failure> {
+        let rng = &mut Rng::new(self.options.seed);
+        let (disk, backup) = (self.copy_survivor(survivor, rng)?, self.copy_survivor(source, rng)?.state);
+        self.recover(vec![disk], Some(backup), rng).map_err(|it| it.breaks(&[81]))
+    }
+
+    fn recover(
+        &mut self,
+        mut survivor_disks: Vec<SurvivorDisk>,
+        backup: Option<State>,
+        rng: &mut Rng,
+    ) -> Result<(), Failure> {
         let backup_facts =
             backup.as_ref().map(|it| BackupFacts { zxid: it.zxid, digest: it.tree.digest(), view: logged_view(it) });
         // Drop survivors until they have no quorum, because `recover` refuses to run otherwise.

@@ -25,6 +25,7 @@ use ringkeeper_state::mail::Changes;
 use ringkeeper_state::snapshot::SnapshotHead;
 use ringkeeper_wire::base::{Epoch, ServerId, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
+use ringkeeper_wire::marks::mark;
 use ringkeeper_zab::{EPOCH_JUMP_MAX, Member, View};
 
 use super::{Inventory, State};
@@ -142,7 +143,7 @@ pub fn plan_recovery(
     // A survivor has every committed transaction up to its last one, and all those of the epochs before its own. If it
     // ends before the backup, all that it has beyond the backup's data was never committed.
     let (epoch, last_zxid, _) = newest_survivor.rank();
-    let backup = backup.filter(|it| it.zxid > last_zxid.max(epoch.begin()));
+    let backup = backup.filter(|it| it.zxid > last_zxid.max(epoch.begin()) && mark("a recovery uses a newer backup"));
     // Consider the newest committed list of servers, and all lists proposed after it.
     let committed_version = with_data().map(|it| it.view.version).max().unwrap_or(0);
     let backup_view = backup.and_then(|it| it.view.as_ref()).filter(|view| view.version > committed_version);

@@ -19,6 +19,7 @@ mod links;
 mod memory;
 mod one_member;
 mod promises;
+mod recovery;
 mod rollbacks;
 mod round_trips;
 mod script;
