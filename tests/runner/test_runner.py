@@ -128,8 +128,8 @@ class Runs(InFolder):
         gate = {"cluster", "simulation", "elections", "fuzz", "models", "accidents", *(step.name for step in GATE)}
         self.assertEqual([step.name for step in steps.choose(steps.STEPS, [NIGHTLY]) if step.name.rpartition("-")[0] not in gate],
                          ["rehearsal", "kernels", *steps.GROUPS["kubernetes"],
-                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "access-libraries", "access-suggestions",
-                          "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command"])
+                          "publishing", "aarch64", "migration", "migration-end", "runbooks", "undo-last-release", "access-libraries",
+                          "access-suggestions", "porcupine", "storm", "learners", "packages", "upgrades", "locks", "first-command"])
 
     def test_the_workflow_runs_each_nightly_step_once(self):
         jobs = re.findall(r'"(nightly-\w+)"', (HERE / "../../.github/workflows/tests.yml").read_text())

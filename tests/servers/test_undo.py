@@ -1,10 +1,10 @@
 """`undo --yes` acts only on a single candidate, and otherwise lists the choices. Each printed command is run as it stands."""
 
-import os
 import re
 import shlex
 
 import pytest
+import released
 from desk import Desk
 
 
@@ -49,10 +49,10 @@ def test_a_repair_is_not_taken_for_the_accident(shop):
     check_that_no_bad_value_comes_back(*shop)
 
 
-@pytest.mark.skipif("RINGKEEPER_OLD_BIN" not in os.environ, reason="RINGKEEPER_OLD_BIN does not name the last release")
 def test_the_guess_of_a_member_of_the_last_release_is_not_followed(shop):
+    """It builds that release, so only the nightly step `undo-last-release` runs it."""
     desk, server = shop
-    server.restart(words=[os.environ["RINGKEEPER_OLD_BIN"], "serve", server.cfg])
+    server.restart(words=[released.binary(released.LAST), "serve", server.cfg])
     check_that_no_bad_value_comes_back(desk, server)
 
 
