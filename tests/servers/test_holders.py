@@ -5,6 +5,7 @@ The times that are asserted are lower bounds, which a busy machine cannot break.
 
 import contextlib
 import json
+import signal
 import threading
 import time
 import urllib.error
@@ -145,6 +146,30 @@ def test_a_restore_waits_for_its_holders(size: int, tmp_path: Path) -> None:
         assert "disconnects 1 session with ephemeral znodes" in said, said
         with resisting(Holder(leader).client, list(cluster.members)):
             assert post(leader, "/commands/restore", (tmp_path / "backup").read_bytes()) == 200
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_an_interrupted_restore_changes_nothing(size: int, tmp_path: Path) -> None:
+    with running(size) as (cluster, desk):
+        for name in SUPER:  # The super user is exempt from the rate limit.
+            del desk.variables[name]
+        desk.run("backup", "save", tmp_path / "backup")
+        leader = leader_of(cluster)
+        holder = Holder(leader, LONG_MS).client
+        holder.create("/later")
+        command = desk.spawn("backup", "restore", tmp_path / "backup", "--yes")
+        holder.link.settimeout(60)
+        assert holder.link.recv(1) == b"", "the wait begins by disconnecting the holder"
+        command.send_signal(signal.SIGINT)
+        command.communicate()
+        holder.connect(leader.address)
+        assert holder.exists("/lock")
+        holder.close()
+        with leader.connect() as client:
+            client.create("/lock", flags=EPHEMERAL)  # A waiting restore would end this session.
+            assert client.exists("/later")
+        # The cancelled attempt does not count for the rate limit.
+        desk.run("backup", "restore", tmp_path / "backup", "--yes")
 
 
 def test_the_holders_member_is_paused() -> None:

@@ -2,6 +2,7 @@
 //! Both use Apache's snapshot format, so ringkeeper and Apache can restore each other's backups.
 
 use std::io::{self, Read};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody};
@@ -67,10 +68,11 @@ fn internal_error(why: impl Into<String>) -> Failure {
 async fn await_outcome<T: Send + 'static>(
     control: &Control,
     what: &str,
-    poll: impl FnOnce(&Replica) -> Option<Result<T, &'static str>> + Copy + Send + 'static,
+    poll: impl FnOnce(&mut Replica) -> Option<Result<T, &'static str>> + Clone + Send + 'static,
 ) -> Result<T, Failure> {
     let (started_at, mut last_log_s) = (Instant::now(), 0);
     loop {
+        let poll = poll.clone();
         // A call can time out while the replica is busy with a large tree. The operation continues, so keep polling.
         if let Ok(Some(outcome)) = control.machines.replica(move |replica, _, _| poll(replica)).await {
             return outcome.map_err(internal_error);
@@ -231,7 +233,7 @@ async fn replace_all_data(body: Body, permit: Permit, end_at: EndAt, control: &C
     let (rules, limits) =
         control.machines.replica(|replica, _, _| (replica.tree().rules(), replica.restore_limits())).await?;
     let upload = Upload { body, chunk: Bytes::new(), idle_timeout: control.idle_timeout(), runtime: Handle::current() };
-    let (state, mut permit) = aside(move || {
+    let (state, permit) = aside(move || {
         let read =
             ringkeeper_convert::read_backup_within(upload, (rules, RECORD_BYTES_MAX, Some(limits)), &mut |line| {
                 tracing::info!("restore: {line}")
@@ -262,26 +264,44 @@ async fn replace_all_data(body: Body, permit: Permit, end_at: EndAt, control: &C
         let epoch = restored_epoch(state.zxid, ringkeeper_sys::clock::now().wall).0 - 2 * i64::from(is_member);
         state.zxid = state.zxid.max(Zxid::begin_of(epoch).next());
     }
-    control
-        .machines
-        .replica(move |replica, _, out| replica.restore(state, end_at, out))
-        .await?
-        .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
-    // Count the restore as a success for the rate limit now. If the caller disconnects, this function is cancelled, but
-    // the restore continues.
-    permit.has_succeeded = true;
-    let zxid = await_outcome(
-        control,
-        "the restore is waiting for sessions to expire, or for the disk",
-        Replica::restore_outcome,
-    )
-    .await
-    .map_err(|failure| {
-        permit.has_succeeded = false;
-        let code = if failure.error.starts_with(NOT_RESTORED) { Code::NotRestored } else { Code::Other };
-        failure.with_code(code)
-    })?;
+    let zxid = hand_to_replica(state, permit, end_at, control.clone()).await?;
     Ok(newer_backup_zxid.filter(|_| !is_member).unwrap_or(zxid))
+}
+
+/// Starts the restore, and waits for its outcome.
+///
+/// This future is dropped when the caller disconnects. A restore that still waits for sessions to expire is then
+/// cancelled: the operator sees the old data, and must not lose it a session timeout later.
+async fn hand_to_replica(
+    state: State,
+    mut permit: Permit,
+    end_at: EndAt,
+    control: Control,
+) -> Result<Zxid, CodedFailure> {
+    let connected = Arc::new(());
+    let caller = Arc::downgrade(&connected);
+    let poll = move |replica: &mut Replica| {
+        if caller.strong_count() == 0 {
+            replica.cancel_restore();
+        }
+        replica.restore_outcome()
+    };
+    let task = tokio::spawn(async move {
+        control
+            .machines
+            .replica(move |replica, _, out| replica.restore(state, end_at, out))
+            .await?
+            .map_err(|why| Failure::new(StatusCode::CONFLICT, why))?;
+        let outcome =
+            await_outcome(&control, "the restore is waiting for sessions to expire, or for the disk", poll).await;
+        permit.has_succeeded = outcome.is_ok();
+        drop(permit); // Makes the task own the whole permit, not a copy of its field.
+        outcome.map_err(|failure| {
+            let code = if failure.error.starts_with(NOT_RESTORED) { Code::NotRestored } else { Code::Other };
+            failure.with_code(code)
+        })
+    });
+    task.await.expect("a panic ends the process")
 }
 
 /// Waits until the disk has space for a backup of this size, purging old files if necessary.

@@ -6,6 +6,7 @@ use ringkeeper_state::tree::{Tree, looks_like_ttl};
 use ringkeeper_wire::base::{Epoch, Now, SessionId, WallMs, Xid, Zxid, path};
 use ringkeeper_wire::codec::txn::{Txn, TxnHeader};
 use ringkeeper_wire::marks::mark;
+use ringkeeper_wire::phrases::NOT_RESTORED;
 
 use super::core::{EndAt, RecoveryPoints, Restore};
 use super::restored_epoch::EPOCH_MAX;
@@ -164,6 +165,14 @@ impl Replica {
             self.core.send_service_to_shards(out);
         }
         Ok(())
+    }
+
+    /// Gives up a restore that still waits for sessions to expire. A restore that is past that wait continues.
+    pub fn cancel_restore(&mut self) {
+        if matches!(self.core.restore, Restore::Evicting(..)) {
+            tracing::info!("the restore is cancelled, because its caller has disconnected");
+            self.core.end_restore(Err(NOT_RESTORED));
+        }
     }
 
     /// How the last restore has ended; `None` while it is under way.
