@@ -18,6 +18,8 @@ pub const EPOCH_FILES: [&str; 2] = ["acceptedEpoch", "currentEpoch"];
 pub const SESSION_SECRET: &str = "session-secret";
 /// The name prefix of the directories in which `recover` keeps old files.
 pub const BEFORE_RECOVERY: &str = "before-recovery.";
+/// The prefix of the directories in [`OURS`] that hold replaced data.
+pub const REPLACED: &str = "replaced.";
 
 /// The kinds of data in one directory, ours or Apache's. All other files say nothing about which directory it is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -99,6 +101,11 @@ pub enum LayoutError {
          {HOW_TO_MOVE} [RK2010]"
     )]
     SnapshotsInLogDir { snapshots: PathBuf, journal: PathBuf },
+    #[error(
+        "{dir} has only the snapshots of data that was set aside. Its journal is in the directory of the same name \
+         under dataLogDir: name that one in --data-log-dir, or as dataLogDir in a copy of zoo.cfg [RK2010]"
+    )]
+    JournalSetAsideElsewhere { dir: PathBuf },
     /// The setting `key` names `dir`, but the data is one level below, in `inner`.
     #[error(
         "{key} {dir} has no data, but {inner} has: set {key} to that directory. To start without that \
@@ -123,7 +130,7 @@ impl From<LayoutError> for String {
 pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutError> {
     let (snapshots, journal) = (data_dir.join(OURS), data_log_dir.join(OURS));
     if is_same_directory(&snapshots, &journal) {
-        return Ok(());
+        return check_set_aside_is_whole(data_dir);
     }
     let in_log_dir = Contents::of(&journal);
     let misplaced = (Contents::of(&snapshots).journal, in_log_dir.snapshots || in_log_dir.epochs);
@@ -133,6 +140,22 @@ pub fn check_roles(data_dir: &Path, data_log_dir: &Path) -> Result<(), LayoutErr
         (true, false) => Err(LayoutError::JournalInDataDir { snapshots, journal }),
         (false, true) => Err(LayoutError::SnapshotsInLogDir { snapshots, journal }),
     }
+}
+
+/// Fails if `dir` is set aside in a `dataDir` whose journal is elsewhere. Such a directory has no progress file, so its
+/// last snapshot would pass for all of its data.
+fn check_set_aside_is_whole(dir: &Path) -> Result<(), LayoutError> {
+    let real = dir.canonicalize().unwrap_or_default();
+    let live_folder = match real.file_name().unwrap_or_default().to_string_lossy() {
+        name if name.starts_with(REPLACED) => real.with_file_name(""),
+        name if name.starts_with(BEFORE_RECOVERY) => real.with_file_name(OURS),
+        _ => return Ok(()),
+    };
+    let found = Contents::of(&dir.join(OURS));
+    if found.snapshots && !found.journal && !Contents::of(&live_folder).journal {
+        return Err(LayoutError::JournalSetAsideElsewhere { dir: dir.into() });
+    }
+    Ok(())
 }
 
 /// Errors: a directory only looks empty, because it is one level below or above the one with the data.

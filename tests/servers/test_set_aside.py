@@ -1,6 +1,7 @@
 """Data that a restore has replaced stays on the disk until the operator asks for its removal."""
 
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -78,3 +79,35 @@ def test_a_repair_keeps_the_damaged_files_of_earlier_repairs(ensemble):
         wait_for("the files are renamed", lambda: "RK2108" in member.words, 60)
     assert {file.read_bytes() for file in member.data.glob("ringkeeper/snapshot.*.damaged")} == set(marks)
     wait_for("srvr names them", lambda: "Set aside: *.damaged" in member.word("srvr"), 60)
+
+
+def test_without_hard_links_the_damaged_files_are_copied_before_the_repair(ensemble):
+    three = ensemble(3)
+    member = three.followers()[0]
+    member.stop()
+    files = list((member.data / "ringkeeper").glob("*.????????????????"))
+    for file in files:
+        file.write_bytes(b"damage")
+    trace = member.directory / "trace"
+    member.launch(["strace", "-fDqo", trace, "--seccomp-bpf", "-e", "trace=/link,/rename", "-e", "inject=linkat:error=EPERM"])
+    wait_for("it is repaired", member.serves, 60)
+    wait_for("the old names are gone", lambda: member.words.count("RK2108") == len(files), 60)
+    assert set(member.data.glob("ringkeeper/*.damaged")) == {Path(f"{file}.damaged") for file in files}
+    renamed_to = re.findall(r'rename\w*\(.*"[^"]*/([^"]*)"', trace.read_text())
+    repair = next(at for at, name in enumerate(renamed_to) if re.fullmatch(r"snapshot\.\w+", name))
+    assert {f"{file.name}.damaged" for file in files} <= set(renamed_to[:repair])
+
+
+def test_replaced_data_is_not_exported_without_its_journal(ensemble, tmp_path):
+    desk = Desk(one := ensemble(1, start=False))
+    one[1].data_log = tmp_path / "log"
+    server = one.__enter__()[1]
+    desk.run("backup", "save", tmp_path / "backup", env=SUPER)
+    with server.connect() as client:
+        client.create("/only-copy")
+    desk.run("backup", "restore", tmp_path / "backup", "--yes", env=SUPER)
+    [aside] = directories(server)
+    for words in ("export", "--data-dir", aside, tmp_path / "out"), ("inspect", aside):
+        assert "--data-log-dir" in desk.run(*words, code=1)
+    desk.run("export", "--data-dir", aside, "--data-log-dir", server.data_log / "ringkeeper" / aside.name, tmp_path / "out")
+    assert "/only-copy" in desk.run("inspect", tmp_path / "out", "--znodes", "/")

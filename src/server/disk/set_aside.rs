@@ -7,23 +7,23 @@
 //! | `ringkeeper/<name>.damaged` | a file of data that a start could not read |
 //! | `before-recovery.<epoch>/` | the data from before `ringkeeper recover` |
 //!
-//! A file is hard-linked to its new name before anything can delete or overwrite it. A name is never used twice.
+//! A file is hard-linked to its new name before anything can delete or overwrite it. On a file system without hard
+//! links, it is copied. A name is never used twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use ringkeeper_machines::replica::Inventory;
 use ringkeeper_state::journal::SegmentId;
 use ringkeeper_state::mail::SetAsideData;
-use ringkeeper_sys::durable::{self, Draft, create_durably, sync_directory};
-use ringkeeper_sys::layout::{BEFORE_RECOVERY, OURS, is_same_file};
+use ringkeeper_sys::durable::{self, Draft, TEMPORARY_PREFIX, create_durably, sync_directory};
+use ringkeeper_sys::layout::{BEFORE_RECOVERY, OURS, REPLACED, is_same_file};
 
 use super::files::DataDirs;
 use super::room::bytes_below;
 
-const REPLACED: &str = "replaced.";
 const DAMAGED: &str = "damaged";
 
 /// Paths that belong together: the directories of one name in `dataDir` and `dataLogDir`, or all damaged files.
@@ -85,19 +85,28 @@ impl SetAside {
         }
     }
 
-    /// Whether the server still uses all these files. If it is running, it may be just about to replace them.
+    /// Whether the server still uses all these files. If it is running, it may be just about to replace them, and may
+    /// still be copying them.
     pub fn is_in_use(&self, dirs: &DataDirs) -> bool {
-        dirs.data_files(SegmentId(u64::MAX)).is_ok_and(|files| self.has_only_links_to(&files))
+        self.has_only(|file| {
+            let name = file.file_name().unwrap_or_default();
+            name.to_string_lossy().starts_with(TEMPORARY_PREFIX)
+                || dirs.folders().any(|folder| have_same_bytes(&folder.join(name), file))
+        })
     }
 
     /// Whether this is a replaced history that holds nothing but hard links to `files`.
     fn has_only_links_to(&self, files: &[PathBuf]) -> bool {
-        let is_link = |link: &Path| files.iter().any(|it| it.file_name() == link.file_name() && are_one_file(it, link));
+        self.has_only(|link| files.iter().any(|it| it.file_name() == link.file_name() && are_one_file(it, link)))
+    }
+
+    /// Whether this is a replaced history whose files all pass `accepts`.
+    fn has_only(&self, accepts: impl Fn(&Path) -> bool) -> bool {
         let all_entries = |folder: &Path, holds: &dyn Fn(&Path) -> bool| {
             fs::read_dir(folder).is_ok_and(|mut entries| entries.all(|it| it.is_ok_and(|it| holds(&it.path()))))
         };
-        let has_only_links = |inner: &Path| inner.ends_with(OURS) && all_entries(inner, &is_link);
-        self.name.starts_with(REPLACED) && self.paths.iter().all(|path| all_entries(path, &has_only_links))
+        let is_accepted = |inner: &Path| inner.ends_with(OURS) && all_entries(inner, &accepts);
+        self.name.starts_with(REPLACED) && self.paths.iter().all(|path| all_entries(path, &is_accepted))
     }
 }
 
@@ -107,6 +116,23 @@ fn replaced_number(name: &str) -> Option<u64> {
 
 fn are_one_file(one: &Path, other: &Path) -> bool {
     matches!((one.symlink_metadata(), other.symlink_metadata()), (Ok(one), Ok(other)) if is_same_file(&one, &other))
+}
+
+/// Whether one file is a hard link to the other, or a copy of it. Unreadable files differ.
+fn have_same_bytes(one: &Path, other: &Path) -> bool {
+    let compare = || -> io::Result<bool> {
+        let (mut one, mut other) = (BufReader::new(File::open(one)?), BufReader::new(File::open(other)?));
+        loop {
+            let (left, right) = (one.fill_buf()?, other.fill_buf()?);
+            let length = left.len().min(right.len());
+            if length == 0 || left[..length] != right[..length] {
+                return Ok(left.is_empty() && right.is_empty());
+            }
+            one.consume(length);
+            other.consume(length);
+        }
+    };
+    are_one_file(one, other) || compare().unwrap_or(false)
 }
 
 impl DataDirs {
@@ -140,13 +166,15 @@ impl DataDirs {
     /// Gives all snapshots, and the segments before `below`, their `*.damaged` names already. Otherwise a crash right
     /// after the repair would leave them as old files, which the next start deletes.
     pub(super) fn link_damaged(&self, below: SegmentId) -> io::Result<()> {
+        // One unreadable file must not cost the others their names.
+        let mut linked = Ok(());
         for file in self.data_files(below)? {
             let name = damaged_name(&file);
-            if !are_one_file(&file, &name) {
-                fs::hard_link(&file, name)?;
+            if !name.exists() {
+                linked = linked.and(link(&file, &name));
             }
         }
-        self.folders().try_for_each(sync_directory)
+        self.folders().try_for_each(sync_directory).and(linked)
     }
 
     /// Removes the directories of replacements that a crash has prevented. Call it only when the data has just been
@@ -176,17 +204,17 @@ fn link(file: &Path, to: &Path) -> io::Result<()> {
     })
 }
 
-/// `<name>.damaged`, or `<name>.2.damaged` and so on if another file has that name.
+/// `<name>.damaged`, or `<name>.2.damaged` and so on if a file with other contents has that name.
 fn damaged_name(file: &Path) -> PathBuf {
     let numbered = (2..u64::MAX).map(|number| format!("{number}.{DAMAGED}"));
     let mut names = [DAMAGED.to_owned()].into_iter().chain(numbered).map(|suffix| file.with_added_extension(suffix));
-    names.find(|name| name.symlink_metadata().is_err() || are_one_file(file, name)).expect("a name is free")
+    names.find(|name| name.symlink_metadata().is_err() || have_same_bytes(file, name)).expect("a name is free")
 }
 
 /// Leaves a damaged file only its `*.damaged` name.
 pub(super) fn rename_damaged(file: &Path) -> io::Result<()> {
     let name = damaged_name(file);
-    if are_one_file(file, &name) { durable::remove(file) } else { durable::rename(file, &name) }
+    if name.exists() { durable::remove(file) } else { durable::rename(file, &name) }
 }
 
 #[cfg(test)]
@@ -251,8 +279,26 @@ mod tests {
         let kept = names(&dirs);
         dirs.set_history_aside(SegmentId(9)).unwrap();
         assert_eq!((kept.len(), names(&dirs).len()), (2, 3));
-        assert_eq!(Vec::from_iter(SetAside::list(&dirs).iter().map(|it| it.is_in_use(&dirs))), [false, false, true]);
         dirs.withdraw_unused_copies();
         assert_eq!(names(&dirs), kept);
+    }
+
+    #[test]
+    fn a_directory_is_in_use_while_the_server_links_or_copies_its_files() {
+        let temp = tempfile::tempdir().unwrap();
+        let earlier = replace(&with_data(temp.path(), "old bytes"));
+        let dirs = with_data(temp.path(), "new bytes");
+        let copy = dirs.set_history_aside(SegmentId(2)).unwrap();
+        assert_eq!([&earlier, &copy].map(|it| it.is_in_use(&dirs)), [false, true]);
+
+        // Without hard links: the segment has been copied, and the snapshot is on its way.
+        let aside = DataDirs::new(&copy.paths[0], &copy.paths[1]);
+        let (segment, snapshot) = (aside.segment_path(SegmentId(1)), aside.snapshot_path(Zxid(7)));
+        [&segment, &snapshot].into_iter().for_each(|file| fs::remove_file(file).unwrap());
+        fs::copy(dirs.segment_path(SegmentId(1)), segment).unwrap();
+        let _draft = Draft::create(&snapshot).unwrap();
+        assert!(copy.is_in_use(&dirs));
+        fs::remove_file(dirs.segment_path(SegmentId(1))).unwrap();
+        assert!(!copy.is_in_use(&dirs));
     }
 }

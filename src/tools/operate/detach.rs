@@ -40,15 +40,13 @@ fn run(args: &DetachArgs) -> Outcome {
         // dataDir and dataLogDir each hold a label. Remove both first, so that a crash cannot leave them different.
         dirs.forget_label()?;
         dirs.write_label(&label)?;
+        // This leaves out any missing writes, which would keep the member out of its new ensemble too.
+        let progress = JournalProgress::of_all(&dirs.progress_files()?);
         match label.is_member {
-            true => Ok(()),
+            true => dirs.write_progress(&progress),
             // A server keeps a copy of acceptedEpoch and currentEpoch in its progress files. Clear that copy, because a
             // standalone server has no epochs.
-            false => dirs.write_progress(&JournalProgress {
-                accepted: 0,
-                current: 0,
-                ..JournalProgress::of_all(&dirs.progress_files()?)
-            }),
+            false => dirs.write_progress(&JournalProgress { accepted: 0, current: 0, ..progress }),
         }
     };
     write().map_err(with_path(&disk.data_dir))?;

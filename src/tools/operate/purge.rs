@@ -71,8 +71,12 @@ fn run(args: &PurgeArgs) -> Outcome {
         Ok(lock) => lock,
         // A running server never reads the data that it has set aside. A replacement that is under way keeps its copy.
         Err(LockError::Taken { .. }) if args.set_aside && args.keep.is_none() => {
-            let replaced = SetAside::list(&dirs).into_iter().filter(|it| !it.is_in_use(&dirs));
-            remove(&Vec::from_iter(replaced.flat_map(|it| it.paths)), args.dry_run, "no data is set aside")?;
+            let (in_use, unused): (Vec<_>, _) = SetAside::list(&dirs).into_iter().partition(|it| it.is_in_use(&dirs));
+            let paths = Vec::from_iter(unused.into_iter().flat_map(|it| it.paths));
+            remove(&paths, args.dry_run, "no old data is set aside")?;
+            for SetAside { name, .. } in in_use {
+                print_line(&format!("Keeping {name}, because the server has not replaced those files yet."));
+            }
             print_line("The server is running, so its snapshots and its journal stay.");
             return Ok(());
         }
