@@ -131,6 +131,52 @@ def test_an_apache_leader_erases_nothing(ensemble, newer_count):
     assert on_disk(desk, *three[1].data.glob("ringkeeper/replaced.*")) - newer == LOST
 
 
+def test_a_member_whose_epoch_is_above_an_apache_leaders_keeps_the_writes(ensemble):
+    """Apache does not raise its epoch for this member, so no synchronization begins."""
+    desk = Desk(three := ensemble(["ringkeeper", "apache39", "apache39"], start=False, tick=500))
+    start(three, *three.members)
+    with three[1].connect() as client:
+        client.create("/app")
+    three.settle()
+    stop(*three.members)
+    roll_back = copy_disks(three[2], three[3])
+    # As after several elections.
+    for file in three.directory.glob("*/data0/*/acceptedEpoch"):
+        file.write_text("9")
+    start(three, *three.members)
+    write(three[1], LOST)
+    stop(*three.members)
+    roll_back()
+    start(three, three[2], three[3])
+    write(three[2], {"newer"})
+    must_report(three[1].launch())
+    desk.run("rejoin", 1, "--admin", three[1].admin, env=SUPER)
+    wait_for("it says that it cannot rejoin", lambda: "RK3123" in three[1].words, 60)
+    assert metric(three[1], "ringkeeper_writes_missing") == 1
+
+    three[1].stop()
+    (old := three[1].data / "old").mkdir()
+    (three[1].data / "ringkeeper").rename(old / "ringkeeper")
+    start(three, three[1])
+    assert (names(three[1]), on_disk(desk, old)) == ({"newer"}, LOST)
+
+
+def test_a_detached_member_no_longer_stays_out(ensemble):
+    desk = Desk(three := ensemble(3, start=False))
+    lose_writes(three, {"newer"})
+    must_report(three[1].launch())
+    wait_for("the refusal is recorded", lambda: "missing=ffff" not in (three[1].data / "ringkeeper/has-journal").read_text(), 30)
+    stop(*three.members)
+    for member in three[2], three[3]:
+        shutil.rmtree(member.data)
+        shutil.copytree(three[1].data, member.data)
+        member.write_id()
+    for member in three.members:
+        desk.run("detach", member.cfg)
+    start(three, *three.members)
+    assert names(three[2]) == LOST
+
+
 def test_the_first_start_after_an_upgrade_knows_the_commits_from_the_history(ensemble):
     desk = Desk(three := ensemble(3, start=False))
 

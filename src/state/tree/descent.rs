@@ -12,17 +12,22 @@ use super::store::{Node, Tree};
 
 impl Tree {
     /// Looks for proof that this tree does not descend from the state that `earlier` had at the zxid `through`.
-    /// `earlier` may also have changes after `through`, which prove nothing.
+    /// If `earlier` also has changes after `through` (`has_later_changes`), those prove nothing.
     ///
     /// Returns the oldest and the newest zxid at which the two lineages are seen to differ. `None` proves no descent,
     /// because later writes can hide that a write is missing.
-    pub fn contradicts(&self, earlier: &Tree, through: Zxid) -> Option<RangeInclusive<Zxid>> {
+    pub fn contradicts(&self, earlier: &Tree, through: Zxid, has_later_changes: bool) -> Option<RangeInclusive<Zxid>> {
+        let differing = |node: &Node<'_>, old: &Node<'_>| {
+            // A setACL leaves no zxid in its znode. A negative aversion has wrapped around.
+            let lacks_acl = !has_later_changes && (0..old.znode().aversion()).contains(&node.znode().aversion());
+            differing_value(node, old, through).or(lacks_acl.then_some(through))
+        };
         let mut found: Option<RangeInclusive<Zxid>> = None;
         let mut note = |zxid: Zxid| {
             found = Some(found.take().map_or(zxid..=zxid, |it| zxid.min(*it.start())..=zxid.max(*it.end())));
         };
         let mut parents = vec![(self.node_at(ROOT), earlier.node_at(ROOT))];
-        differing_value(&parents[0].0, &parents[0].1, through).into_iter().for_each(&mut note);
+        differing(&parents[0].0, &parents[0].1).into_iter().for_each(&mut note);
         while let Some((parent, old_parent)) = parents.pop() {
             let are_old_children_final = old_parent.pzxid() <= through;
             let mut created_since = 0;
@@ -30,7 +35,7 @@ impl Tree {
                 let created = child.znode().czxid();
                 match earlier.same_znode(&child) {
                     Some(old) => {
-                        differing_value(&child, &old, through).into_iter().for_each(&mut note);
+                        differing(&child, &old).into_iter().for_each(&mut note);
                         if child.stored_cversion() != 0 || old.stored_cversion() != 0 {
                             parents.push((child, old));
                         }
@@ -41,9 +46,11 @@ impl Tree {
                     None => created_since += i64::from(created <= parent.pzxid()),
                 }
             }
-            // The stored cversion counts the children that were ever created. A negative one has wrapped around.
+            // The stored cversion counts the children that were ever created. Apache's stops at the highest
+            // number, and ringkeeper's wraps around.
             let (count, old_count) = (i64::from(parent.stored_cversion()), i64::from(old_parent.stored_cversion()));
-            let lacks_creations = are_old_children_final && count >= 0 && count < old_count + created_since;
+            let is_counting = (0..i32::MAX).contains(&parent.stored_cversion());
+            let lacks_creations = are_old_children_final && is_counting && count < old_count + created_since;
             if lacks_creations {
                 note(old_parent.pzxid());
             }
@@ -102,7 +109,7 @@ mod tests {
 
     use super::*;
 
-    /// Applies writes such as `+/a` (create), `=/a` (setData) and `-/a` (delete). The first gets the zxid `first`.
+    /// Applies writes such as `+/a` (create), `=/a` (setData), `!/a` (setACL) and `-/a` (delete). The first gets the zxid `first`.
     fn after(mut tree: Tree, first: i64, writes: &str) -> Tree {
         for (write, zxid) in writes.split_whitespace().zip(first..) {
             let (verb, path) = write.split_at(1);
@@ -115,6 +122,10 @@ mod tests {
                 "=" => {
                     let version = tree.get(path).unwrap().znode().version() + 1;
                     Txn::SetData { path: path.into(), data: None, version }
+                }
+                "!" => {
+                    let version = tree.get(path).unwrap().znode().aversion() + 1;
+                    Txn::SetAcl { path: path.into(), acl: open_acl().to_vec().into(), version }
                 }
                 _ => Txn::Delete { path: path.into(), container: false },
             };
@@ -133,10 +144,14 @@ mod tests {
     #[test]
     fn no_later_state_contradicts_whatever_was_left_uncommitted() {
         let committed = || after(common(), 4, "+/a/d =/c");
-        for uncommitted in ["", "=/c", "-/a/d", "+/a/e", "-/a/b -/a/d -/a", "-/c +/c"] {
-            for later in ["", "=/c", "-/a/d", "+/a/f", "-/a/d +/a/d", "-/a/b -/a/d -/a -/c", "+/c/g =/"] {
+        for uncommitted in ["", "=/c", "!/c", "-/a/d", "+/a/e", "-/a/b -/a/d -/a", "-/c +/c"] {
+            for later in ["", "=/c", "!/c", "-/a/d", "+/a/f", "-/a/d +/a/d", "-/a/b -/a/d -/a -/c", "+/c/g =/"] {
                 let (own, leaders) = (after(committed(), 6, uncommitted), after(committed(), 100, later));
-                assert_eq!(leaders.contradicts(&own, Zxid(5)), None, "{uncommitted} and {later}");
+                assert_eq!(
+                    leaders.contradicts(&own, Zxid(5), !uncommitted.is_empty()),
+                    None,
+                    "{uncommitted} and {later}"
+                );
             }
         }
     }
@@ -148,15 +163,27 @@ mod tests {
             ("+/a/d +/a/e", 100, "+/a/f +/a/g +/a/h", 4..=5),
             ("+/a/d +/a/e", 4, "+/a/ff +/a/gg", 4..=5),
             ("=/c =/c", 100, "", 5..=5),
+            ("!/c !/c", 100, "!/c =/c", 5..=5),
             ("=/c =/c", 100, "=/c", 5..=5),
             ("=/c =/", 4, "=/c  =/", 4..=5),
             ("=/c -/a/b", 100, "=/c =/c", 2..=2),
         ] {
             let (own, leaders) = (after(common(), 4, lost), after(common(), first_other, others));
             let expected = Zxid(*zxids.start())..=Zxid(*zxids.end());
-            assert_eq!(leaders.contradicts(&own, Zxid(5)), Some(expected), "{lost} and {others}");
+            assert_eq!(leaders.contradicts(&own, Zxid(5), false), Some(expected), "{lost} and {others}");
         }
         let with_uncommitted_sibling = after(common(), 4, "+/a/d +/a/e");
-        assert_eq!(common().contradicts(&with_uncommitted_sibling, Zxid(4)), Some(Zxid(4)..=Zxid(4)));
+        assert_eq!(common().contradicts(&with_uncommitted_sibling, Zxid(4), true), Some(Zxid(4)..=Zxid(4)));
+    }
+
+    #[test]
+    fn a_count_of_children_that_has_stopped_proves_nothing() {
+        let with_highest_count = |mut tree: Tree| {
+            let (slot, pzxid) = (tree.slot_of("/a").unwrap(), tree.get("/a").unwrap().pzxid());
+            tree.set_stat(slot, pzxid, i32::MAX);
+            tree
+        };
+        let apaches = with_highest_count(after(common(), 4, "+/a/d -/a/b"));
+        assert_eq!(apaches.contradicts(&with_highest_count(common()), Zxid(3), false), None);
     }
 }

@@ -28,6 +28,8 @@ pub struct KnownCommits {
     /// `through` has followed the commits. Otherwise it is only what the data proves, and may be far behind.
     is_tracked: bool,
     standing: Standing,
+    /// Since when the leaders have had an earlier epoch than `through`.
+    old_epoch_since: Option<Instant>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,7 +60,7 @@ impl KnownCommits {
             log_missing(missing);
             Standing::StaysOut(missing)
         });
-        KnownCommits { through, is_tracked: recorded.is_some(), standing }
+        KnownCommits { through, is_tracked: recorded.is_some(), standing, old_epoch_since: None }
     }
 
     /// The values of `committed` and `missing_after` for the progress files.
@@ -94,7 +96,7 @@ impl KnownCommits {
     }
 
     pub fn on_epoch_begun(&mut self) {
-        self.standing = Standing::Agreed;
+        (self.standing, self.old_epoch_since) = (Standing::Agreed, None);
     }
 
     /// The state in memory is now a leader's snapshot, or is again the state on the disk.
@@ -148,6 +150,7 @@ impl Member {
         let missing = commits.missing()?;
         let stayed_out_for = commits.stays_out().then_some(missing);
         commits.standing = Standing::Released { stayed_out_for, has_snapshot: false };
+        commits.old_epoch_since = None;
         // A member that has only contested a leader keeps its vote, because that leader needs it for a quorum.
         if stayed_out_for.is_some() && mark("a released member has no vote") {
             self.data.may_vote = false;
@@ -163,6 +166,30 @@ impl Member {
 }
 
 impl FollowHandler<'_> {
+    /// Call when the learner has left its leader. A leader whose epoch is below that of a commit never gets as far as
+    /// TRUNC or SNAP. ringkeeper's leader soon moves to a higher epoch for a voter, and a deposed leader gives up within
+    /// `syncLimit`. Any other such leader lacks the commit.
+    pub fn check_leaders_epoch(&mut self, cx: &mut Context<'_>) -> Result<(), RoleExit> {
+        let (commits, epoch, now) = (&mut self.ensemble.commits, self.following.epoch(), cx.now.mono);
+        // The epoch is negative until LEADERINFO.
+        if !(Epoch::ZERO..Epoch::of(commits.through)).contains(&epoch) || commits.through.counter() == 0 {
+            return Ok(());
+        }
+        let waited_ms = now.millis_since(*commits.old_epoch_since.get_or_insert(now));
+        if waited_ms <= self.ensemble.settings.sync_ms() {
+            return Ok(());
+        }
+        if commits.is_released() {
+            tracing::error!(
+                code = "RK3123",
+                leaders_epoch = epoch.0,
+                "this member cannot rejoin, because its epoch is above the leader's. Move its files aside by hand; see \
+                 `ringkeeper help RingkeeperWritesMissing`"
+            );
+        }
+        Err(self.refuse_leader(epoch.begin(), cx))
+    }
+
     /// Checks the zxid of a TRUNC, before anything is truncated.
     pub fn check_truncation(&mut self, to: Zxid, cx: &mut Context<'_>) -> Result<(), RoleExit> {
         if self.ensemble.commits.is_released() && mark("a released member does not truncate") {
@@ -206,7 +233,8 @@ impl FollowHandler<'_> {
     /// a reason that may be harmless, such as a restore. `current` is this member's currentEpoch.
     pub fn check_snapshot(&mut self, loaded: &Loaded, current: Epoch, cx: &mut Context<'_>) -> Result<bool, RoleExit> {
         let (core, commits, voting) = (&*cx.core, &self.ensemble.commits, &self.ensemble.voting);
-        let Some(differing) = loaded.tree.contradicts(&core.tree, commits.compared_through(core)) else {
+        let through = commits.compared_through(core);
+        let Some(differing) = loaded.tree.contradicts(&core.tree, through, through < core.zxids.proposed) else {
             return Ok(false);
         };
         // A restore and `recover` begin a new epoch, end all sessions, and leave no journal from which a DIFF could

@@ -178,7 +178,10 @@ impl Member {
                 let mut handler = LivenessHandler { following, ensemble, false_alarms: &mut self.false_alarms };
                 return Err(handler.leave_silent_leader(why, cx));
             }
-            LearnerEffect::Leave { why, .. } => return Err(RoleExit::holding_clients(why)),
+            LearnerEffect::Leave { why, .. } => {
+                handler.check_leaders_epoch(cx)?;
+                return Err(RoleExit::holding_clients(why));
+            }
         }
         Ok(())
     }
