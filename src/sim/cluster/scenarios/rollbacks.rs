@@ -16,7 +16,7 @@ enum Lost {
     /// In an epoch that the other members have never heard of, and therefore use again.
     InReusedEpoch,
     /// As `InKnownEpoch`, but the intact member has also logged a later epoch, and has lost its progress files.
-    ProvenByLaterEpoch,
+    BeforeLostProgress,
 }
 
 fn create_some(s: &mut Script, member: usize, name: &str, count: usize) -> Step {
@@ -40,7 +40,7 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
     }
     create_some(&mut before, intact, "lost", 5)?;
     let last_known = Zxid(before.members[intact].durable);
-    if lost == Lost::ProvenByLaterEpoch {
+    if lost == Lost::BeforeLostProgress {
         before.hand_over_to(other)?;
         before.await_all_serving()?;
         create_some(&mut before, intact, "unknown", 1)?;
@@ -56,7 +56,7 @@ fn roll_back_majority(s: &mut Script, lost: Lost, newer_count: usize) -> Step<(u
     s.boot(leader)?;
     s.boot(other)?;
     s.await_all_serving()?;
-    if lost == Lost::ProvenByLaterEpoch {
+    if lost == Lost::BeforeLostProgress {
         // Skip the intact member's last epoch.
         s.make_leader(if s.roles() == [leader] { other } else { leader })?;
     }
@@ -113,7 +113,7 @@ fn a_member_keeps_the_writes_that_its_leader_wants_truncated() {
 #[test]
 fn a_member_without_progress_files_keeps_the_writes_of_its_earlier_epochs() {
     let mark = "a proposal proves the earlier epochs";
-    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::ProvenByLaterEpoch, 1));
+    scenario(&fault_free_plan(), mark, Invariant(80), report_and_rejoin(Lost::BeforeLostProgress, 1));
 }
 
 /// The leader has more writes in the reused epoch, so it sends a DIFF. The digests differ, and a snapshot follows.
